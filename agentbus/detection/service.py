@@ -66,6 +66,10 @@ class View(Living):
             self._alive = tuple(self._ctx.peers.alive())  # a tuple stays the same one
         return self._alive
 
+    def refresh(self) -> None:
+        """Makes the next `alive` one of this moment."""
+        self._asked_at = -inf
+
     def get(self, name: str) -> Peer | None:
         """One, of this moment."""
         return self._ctx.peers.get(name)
@@ -136,6 +140,8 @@ class Detection(Agent):
             evidence: the data that a reproducer needs to check the claim. All accusers of the same fault must give the
                 same.
         """
+        if self._view is not None:
+            self._view.refresh()  # the caller may have just learnt of the agent, and does not repeat itself as votes do
         if len(evidence.encode()) <= self.config.evidence_bytes:
             await self._handle(Accuse(Case(kind, accused, node, evidence)))
 

@@ -334,3 +334,18 @@ def test_a_reproducer_that_was_built_again_is_asked_in_its_present_instance() ->
         assert min(Hosted.asked) > 8
 
     Simulation(12, limit_s=200).run(scenario)
+
+
+def test_an_agent_can_be_accused_from_the_moment_at_which_it_is_known() -> None:
+    async def scenario(sim: Simulation) -> None:
+        fleet = Fleet(sim, replace(quorum_of(1), watch=None))
+        await fleet.start(4)
+        await fleet.accuse("n-0", "n-1", "wrong/early", agent="nobody")  # the detection has just read its view
+        newcomer = await fleet.add("n-4")
+        while fleet.who("n-4", "ear") not in {peer.id for peer in fleet.nodes["n-0"].peers.alive()}:
+            await fleet.accuse("n-0", "n-1", "wrong/early", agent="nobody")
+            await sim.sleep(0.001)
+        await fleet.accuse("n-0", newcomer.name, "wrong/1")
+        await sim.until(lambda: fleet.all_told(LYING, "n-4"), timeout_s=2.0)
+
+    Simulation(1, limit_s=100).run(scenario)
