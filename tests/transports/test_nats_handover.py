@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected, Unauthorized
+from agentbus.transports.nats import handover, link, reconnect
 from agentbus.transports.nats.transport import Endpoint, NatsTransport
 from agentbus.transports.transport import ConsumerSpec, Headers, Job, StreamSpec
 from tests.nats_server import NatsServer
@@ -176,3 +177,35 @@ async def test_after_close_nothing_is_left(nats_server: NatsServer, connect: Con
     await transport.renew()
     with pytest.raises((Closed, ConfigurationError)):
         await transport.connect()
+
+
+@pytest.mark.parametrize("end", ["its time", "the next renewal", "close"])
+async def test_answers_arrive_in_order_when_the_old_link_ends(
+    nats_server: NatsServer, connect: Connect, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    asker, answerer = await connect(nats_server.url), await connect(nats_server.url, restricted=True)
+    heard = Heard()
+    asker.subscribe("r.in.asker.1", heard)
+    await asker.flush()
+    monkeypatch.setattr(reconnect, "LINGER_S", 0.0 if end == "its time" else 600.0)
+    monkeypatch.setattr(handover, "ORDER_S", 60.0)  # however slow the machine is
+    monkeypatch.setattr(link, "SILENT_PINGS", 60)
+    await answerer.renew()
+    sent: list[bytes] = []
+
+    def answer(count: int) -> None:
+        for _ in range(count):
+            sent.append(b"%d " % len(sent) + bytes(1000))
+            answerer.send("r.in.asker.1", sent[-1])
+
+    answer(20_000)  # more than a socket takes at once
+    if end == "close":
+        await answerer.close(timeout_s=60.0)
+    else:
+        renewing = asyncio.create_task(answerer.renew() if end == "the next renewal" else answerer.flush())
+        for _ in range(200):
+            answer(1)
+            await asyncio.sleep(0)
+        await renewing
+    await until(lambda: len(heard.bodies) >= len(sent), "all has come")
+    assert [body.split()[0] for body in heard.bodies] == [body.split()[0] for body in sent]

@@ -6,7 +6,7 @@ are then delivered once. Outgoing messages go to the new link, and wait until th
 old one.
 
 A broker may accept an answer only on the connection that brought the request (`allow_responses`). So the old link stays
-for a while, for the answers to its requests.
+for a while, for the answers to its requests. It is closed when the server has read them all.
 
 Invariants: messages wait for a round trip of both links, `ROUND_TRIP_S` at most. Their order is kept, except for
 messages to a queue group that are under way at that moment. Two messages count as one only if all their bytes are
@@ -15,17 +15,21 @@ equal, which those of two frames never are.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
 
 from ..transport import Headers
 from .interests import NatsSubscription
+from .link import Link
 from .wire import Interest, View
 
 ROUND_TRIP_S = 2.0
 """Seconds that the old link is waited for."""
 LINGER_S = 10.0
 """Seconds that the old link stays for answers."""
+ORDER_S = 1.0
+"""Seconds that the new link waits for the last answers on the old one. Its pings wait, too, and must not seem lost."""
 MOST_ASKED = 65536
 FRAME = b"\0"
 """The first byte of a frame, and of no other message."""
@@ -101,6 +105,19 @@ class Handover:
     def _note(self, reply: str) -> None:
         if reply and len(self._asked) < MOST_ASKED:
             self._asked.add(reply)
+
+
+async def last_answers(old: Link, new: Link | None) -> None:
+    """Waits until the server has read all that the old link has sent, for `LINGER_S` at most. Messages of the new link
+    wait for that, so that they overtake nothing."""
+    read = old.ping()
+    if new is not None:
+        new.hold_back()
+        try:
+            await asyncio.wait((read,), timeout=ORDER_S)
+        finally:
+            new.let_go()
+    await asyncio.wait((read,), timeout=LINGER_S - ORDER_S)
 
 
 class _Tapped:

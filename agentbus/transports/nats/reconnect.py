@@ -13,13 +13,14 @@ import asyncio
 import random
 import ssl
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any
 
 from ...errors import AgentBusError, Closed, ConfigurationError, NotConnected, Unauthorized
 from ..transport import LinkState, LinkWatcher
 from .denials import Denials
 from .endpoint import Endpoint, servers
-from .handover import LINGER_S, ROUND_TRIP_S, Handover
+from .handover import LINGER_S, ROUND_TRIP_S, Handover, last_answers
 from .handshake import SERVER_FLOOR, TlsRefused, open_link, version_of
 from .interests import Interests, NatsSubscription
 from .link import Link
@@ -41,7 +42,7 @@ class Supervisor:
     Attributes:
         link: the link for sending, or None.
         leaving: the link before it, after a handover, for answers to its requests; None when it is closed.
-        handover: the latest one, while there is a `leaving` link.
+        handover: the latest one, while answers go by the `leaving` link.
         state: the present state.
         max_payload: the largest message of the latest server, in bytes.
         messages: the messages received by closed links.
@@ -87,6 +88,7 @@ class Supervisor:
         self._refusal: Unauthorized | None = None
         self._renewing = asyncio.Lock()
         self._lingering: asyncio.Task[None] | None = None
+        self._hurried = asyncio.Event()  # ends the lingering before its time
         self._watcher: LinkWatcher | None = None
         self._context: ssl.SSLContext | None = None
         self._connected = asyncio.Event()
@@ -126,12 +128,13 @@ class Supervisor:
     async def close(self, timeout_s: float) -> None:
         """Writes pending messages and closes the link, in `timeout_s` at most."""
         self._connected.set()
-        link = self._interests.link
+        link, loop = self._interests.link, asyncio.get_running_loop()
         try:
             await self._end_task()
-            await self._end_lingering()
+            until_s = loop.time() + timeout_s
+            await self._end_lingering(timeout_s / 2)
             if link is not None:
-                await link.close(timeout_s)
+                await link.close(until_s - loop.time())
                 self._miss(link)
         finally:
             if link is not None:
@@ -217,10 +220,10 @@ class Supervisor:
             Closed: the transport was closed meanwhile.
         """
         async with self._renewing:
+            await self._end_lingering(timeout_s)
             old = self.link
             if old is None:
                 return
-            await self._end_lingering()
             handover = Handover(self._interests.table, self.receiver_failed)
             old.reader.listen(handover.old)  # before the new link receives, to recognise repeated messages
             try:
@@ -232,6 +235,7 @@ class Supervisor:
                 old.reader.listen(self._interests.table)
                 raise
             await self._change(old, link, handover)
+            self._hurried.clear()
             self._lingering = asyncio.get_running_loop().create_task(self._linger(), name=f"nats-leaving:{self._name}")
 
     async def _change(self, old: Link, link: Link, handover: Handover) -> None:
@@ -259,18 +263,31 @@ class Supervisor:
             handover.release()
 
     async def _linger(self) -> None:
-        await asyncio.sleep(LINGER_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LINGER_S):
+                await self._hurried.wait()
+        self.handover = None  # further answers go by the new link
+        if self.leaving is not None:
+            await last_answers(self.leaving, self._interests.link)
         self._leave()
 
-    async def _end_lingering(self) -> None:
-        task, self._lingering = self._lingering, None
+    async def _end_lingering(self, timeout_s: float) -> None:
+        """Closes the old link now. Its last answers have `timeout_s` to reach the server."""
+        task = self._lingering
+        try:
+            if task is not None:
+                self._hurried.set()
+                await asyncio.wait((task,), timeout=timeout_s)
+        finally:
+            self._lingering = None
+            if task is not None:
+                task.cancel()
+            self._leave()
         if task is not None:
-            task.cancel()
             await asyncio.wait((task,))
-        self._leave()
 
     def _leave(self) -> None:
-        """Closes the old link after its last answers."""
+        """Closes the old link."""
         old, self.leaving, self.handover = self.leaving, None, None
         if self.link is not None:
             self.link.reader.listen(self._interests.table)
