@@ -6,8 +6,10 @@ frame without its payloads, so keeping it costs next to nothing.
 
 from __future__ import annotations
 
-from collections import deque
+from bisect import bisect_left
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import accumulate
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .frames import Head
@@ -42,6 +44,8 @@ STEP = 64
 _OWN = frozenset(map(full_name, (Signs, Left, Credit, Pace)))
 """Messages between nodes, which no handler has sent."""
 _SPECIAL = _OWN | {FAILURE_TYPE}
+_SIZE = itemgetter(0)
+"""The number of messages in a kept frame."""
 LEFT_TYPE = full_name(Left)
 """The type of an answer that was not given, or not to its end: nobody waited for it any more."""
 
@@ -131,7 +135,7 @@ class Causes:
 
     def __init__(self) -> None:
         # The values of a `_Kept`, from the first on, the `Head` in one: making one takes longer than all else here.
-        self._kept: deque[tuple[Any, ...]] = deque()
+        self._kept: list[tuple[Any, ...]] = []
         self._count = 0
 
     def sent_one(self, subject: str, head: Head, answer: int, causes: Sequence[tuple[Cause, int]] = ()) -> None:
@@ -179,11 +183,16 @@ class Causes:
     def _add(self, kept: _Kept) -> None:
         self._kept.append((*kept[:2], kept[2:8], *kept[8:]))
         self._count += kept.size
-        self._forget()
+        if self._count > MOST:
+            self._forget()
 
     def _forget(self) -> None:
-        while self._count > KEPT and len(self._kept) > 1:
-            self._count -= self._kept.popleft()[0]
+        """Forgets the oldest frames, except the last one, until at most `KEPT` messages are left."""
+        kept, excess = self._kept, self._count - KEPT
+        sums = list(accumulate(map(_SIZE, kept[: min(excess, len(kept) - 1)]), initial=0))
+        frames = min(bisect_left(sums, excess), len(sums) - 1)
+        self._count -= sums[frames]
+        del kept[:frames]
 
     def _keep_ends(self, subject: str, frame: Frame) -> None:
         if frame.type in _OWN:

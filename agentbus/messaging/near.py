@@ -41,8 +41,8 @@ class Answering(Protocol):
         """What waits there."""
         ...
 
-    def offer(self, inbound: Inbound) -> None:
-        """Takes a request."""
+    def offer_one(self, inbound: Inbound) -> None:
+        """Takes a request of this process, when no other waits."""
         ...
 
 
@@ -68,12 +68,13 @@ class Near:
         ear, bus = self._handing.at_once(subject), self._bus
         if not isinstance(ear, Ear) or ear.find is None:
             return False
-        worker = ear.find(lane.type_name)
+        kind, hops = lane.type_name, lane.hops
+        worker = ear.find(kind)
         if (
             worker is None
             or worker.mailbox.size
             or (ear.bus.arrivals is not None and ear.bus.arrivals.waiting)
-            or lane.hops > bus.max_hops
+            or hops > bus.max_hops
             or timeout_s > LONGEST_S
             or (cause and not (isinstance(cause, Cause) and is_plain(cause)))
         ):
@@ -84,20 +85,21 @@ class Near:
         number = bus.take_numbers(1)
         call.sequence = number
         bus.calls.open[number] = call
-        head = (lane.type_name, lane.source, bus.epoch, lane.hops, number, bus.clock_us())
-        frame = Frame(*head, [payload])
-        frame.deadlines_ms, frame.asking = (int(timeout_s * 1000) or 1,), lane.asking
+        source, epoch, now_us = lane.source, bus.epoch, bus.clock_us()
+        frame = Frame(kind, source, epoch, hops, number, now_us, [payload], (int(timeout_s * 1000) or 1,))
+        frame.asking = lane.asking
+        causes = ()
         if cause:
             assert isinstance(cause, Cause)
-            frame.causes = ((cause, 1),)
+            frame.causes = causes = ((cause, 1),)
         counters = bus.counters
         counters.frames_sent += 1
         counters.messages_sent += 1
         ear.bus.counters.frames_received += 1
-        bus.causes.sent_one(subject, head, 0, frame.causes)
-        inbound = Inbound(frame, subject, self._reply, bus.loop.time(), inbox=bus.inbox)
+        bus.causes.sent_one(subject, (kind, source, epoch, hops, number, now_us), 0, causes)
+        inbound = Inbound(frame, subject, self._reply, bus.loop.time(), "", None, bus.inbox)
         inbound.weight = len(payload)
-        worker.offer(inbound)
+        worker.offer_one(inbound)
         return True
 
     def answer(self, lane: Lane, payload: bytes, sequence: int) -> bool:

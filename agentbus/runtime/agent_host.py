@@ -38,9 +38,12 @@ class AgentHost(ABC):
         node: the node's side.
         port: sends the agent's messages.
         agent: the agent.
+
+    Attributes:
+        running, ended: see `AgentView`. They follow `state`, and each message reads them.
     """
 
-    __slots__ = ("_draining", "_log", "_node", "_rng", "agent", "name", "port", "state", "workers")
+    __slots__ = ("_log", "_node", "_rng", "agent", "ended", "name", "port", "running", "state", "workers")
 
     def __init__(self, node: NodeView, port: Port, agent: Agent) -> None:
         self._node = node
@@ -48,7 +51,7 @@ class AgentHost(ABC):
         self.name = port.source
         self.agent = agent
         self.state: State = "new"
-        self._draining = False  # handlers may still run while it stops
+        self.running = self.ended = False
         self.workers: dict[str, Worker] = {}
         self._log: FilteringBoundLogger | None = None
         self._rng: random.Random | None = None
@@ -56,16 +59,8 @@ class AgentHost(ABC):
     # -- its state -------------------------------------------------------------------------------------------------
 
     @property
-    def running(self) -> bool:
-        return self.state == "running" or self._draining
-
-    @property
     def restarting(self) -> bool:
         return self.state == "restarting"
-
-    @property
-    def ended(self) -> bool:
-        return self.state in ("failed", "stopped")
 
     @abstractmethod
     def failed(self, behavior: str, error: Exception) -> None:

@@ -90,7 +90,9 @@ class AgentCell(AgentHost):
             draining: handlers may still run while it stops.
         """
         ran = self.running
-        self.state, self._draining = state, draining
+        self.state = state
+        self.running = state == "running" or draining
+        self.ended = state in ("failed", "stopped")
         if self.running != ran:
             self._node.agent_changed(self.name)
 

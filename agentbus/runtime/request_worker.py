@@ -22,7 +22,7 @@ from ..messaging.inbound import TIMEOUT_MS, Inbound
 from ..messaging.messages import full_name
 from ..messaging.pending import FIRST_S, LONG_S, Accepted, Handling, key_of
 from ..messaging.port import Port
-from .key_turns import KeyTurns
+from .key_turns import KeyTurns, Taken
 from .mailbox import begun_now
 from .next_turns import NextTurns
 from .speech import SpeakingContext, Speech, Spoken, speech_for
@@ -42,18 +42,28 @@ def _cut_off(host: AgentView) -> AgentBusError:
 class RequestWorker(Worker):
     """Runs an `@rpc`."""
 
-    __slots__ = ("reply_type", "watched")
+    __slots__ = ("_unchecked", "reply_type", "watched")
     spec: RpcSpec
 
     def __init__(self, host: AgentView, spec: RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self.reply_type = spec.reply
         self.watched = False
+        self._unchecked = self._buckets is None and spec.key is None and not spec.approval
         if spec.key is not None:
             oldest = spec.overflow == "drop_oldest"
             self.turns = KeyTurns(self.mailbox, spec.mailbox, spec.mailbox_bytes, self._crowded, drop_oldest=oldest)
 
     # -- requests that wait ----------------------------------------------------------------------------------------
+
+    def offer_one(self, inbound: Inbound) -> None:
+        # Where a task waits for the request, and nothing is to be checked or noted, few steps of `offer` are left.
+        if self.idle and self.watched and self._unchecked and self.host.running and not self.records.at_work:
+            self.mailbox.put(inbound)
+            self.counters.received += 1
+            self.beginnings.woken.setdefault(self, self.beginnings.tasks)
+        else:
+            self.offer(inbound)
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
         admitted = Worker.let_in(self, inbound)  # quicker than super()
@@ -131,7 +141,7 @@ class RequestWorker(Worker):
                 start = now = time()
                 continue
             began, message = now, None
-            wanted = self._begin_one(*taken, now, handling)
+            wanted = self._begin_one(taken, now, handling)
             if wanted is None:
                 continue
             inbound, index = wanted
@@ -171,15 +181,16 @@ class RequestWorker(Worker):
                 await asyncio.sleep(0)
                 start = now = time()
 
-    def _begin_one(self, inbound: Inbound, index: int, now: float, handling: Handling) -> tuple[Inbound, int] | None:
+    def _begin_one(self, taken: Taken, now: float, handling: Handling) -> Taken | None:
         """Begins with a request: the deadline counts, and its requester can cancel the handler. Returns None if nobody
         waits for the answer any more, which is counted."""
+        inbound, index = taken
         frame, port = inbound.frame, handling.port
         asking, pending = frame.asking, port.bus.pending
         ends_s = inbound.received_s
         limit_s = frame.deadlines_ms[index] / 1000 if frame.deadlines_ms else 0.0
-        if asking is not None and asking.queue_ms:  # the time in the queue does not count
-            late = now >= ends_s + asking.queue_ms / 1000
+        if asking is not None and (queue_ms := asking.queue_ms):  # the time in the queue does not count
+            late = now >= ends_s + queue_ms / 1000
             if now - ends_s > WAITED_S:
                 inbound, index = begun_now(inbound, index, now), 0
             ends_s = now

@@ -194,6 +194,10 @@ class Worker(ABC):
         if admitted is not None:
             self.take_in(admitted)
 
+    def offer_one(self, inbound: Inbound) -> None:
+        """Like `offer`, for one message of this process that finds the mailbox empty."""
+        self.offer(inbound)
+
     def let_in(self, inbound: Inbound) -> Inbound | None:
         """The messages of a frame that are accepted: their sender may send them now, and has signed them if required.
         The others are refused."""
