@@ -156,8 +156,9 @@ class Job(Protocol):
 
 def identity_of(job: Job) -> Hashable:
     """Identifies a stored message in all its deliveries, also if its stream was made again and counts from 1: its
-    number, and the time at which it was stored or, where a transport does not know it, a hash of it."""
-    return job.sequence, getattr(job, "stored_at", None) or hash(job.body)
+    number, and the time at which it was stored or, where a transport does not know it, a hash of it. Both are
+    in one number, because thousands of remembered tuples would set off the garbage collector."""
+    return hash(getattr(job, "stored_at", None) or job.body) << 64 | job.sequence
 
 
 class JobView:

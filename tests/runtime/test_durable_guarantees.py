@@ -257,7 +257,7 @@ async def test_who_blocks_the_loop_handles_its_job_once(url: str) -> None:
 
             subject, headers, attempt, sequence = "", None, 2, 1
             body = b""
-            stored_at = next(iter(worker._settled))[1]
+            stored_at = next(iter(worker._settled)) >> 64
 
             def ack(self) -> None:
                 answers.append("ack")
@@ -277,7 +277,7 @@ async def test_the_latest_settled_events_are_remembered(monkeypatch: pytest.Monk
         await order(node, *map(str, range(11)))
         await until(lambda: len(done) == 11)
         worker: Any = node.cells["j"].workers["handle"]
-        known = sorted(sequence for sequence, _ in worker._settled | worker._settled_before)
+        known = sorted(identity % 2**64 for identity in worker._settled | worker._settled_before)
         assert known == [5, 6, 7, 8, 9, 10, 11]
 
 

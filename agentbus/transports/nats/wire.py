@@ -29,9 +29,11 @@ PING = b"PING\r\n"
 PONG = b"PONG\r\n"
 
 _CACHE = 4096
+_TAB, _VERTICAL_TAB, _FORM_FEED = b"\t\v\f"
+"""As numbers, which Python finds in bytes several times as fast."""
 _HEADER_LINE = b"NATS/1.0"
 _BARE_NO_RESPONDERS = b"NATS/1.0 503\r\n\r\n"
-_ID = b"NATS/1.0\r\nNats-Msg-Id:"
+_ONLY_ID = re.compile(rb"NATS/1\.0\r\nNats-Msg-Id: ([!-~]+)\r\n\r\n").fullmatch
 _ONE_HEADER = re.compile(rb"NATS/1\.0\r\n([^:\r\n]+):([^\r\n]*)\r\n\r\n")
 _TOKEN = r"[^\s.*>\x00-\x1f\x7f]+"
 _SUBJECT = re.compile(rf"{_TOKEN}(?:\.{_TOKEN})*")
@@ -203,17 +205,22 @@ class Reader:
 
     def _line(self, line: bytes) -> _Arguments | None:
         """The contents of a MSG or HMSG line; other lines are handled here."""
-        # First nearly all that are not cached: those of stored messages, of which each has a reply subject of its own.
-        words = line.split(b" ")
-        if len(words) == 6 and words[0] == b"HMSG" and b"\t" not in line:
+        # First nearly all that are not cached: requests and stored messages, which have reply subjects of their own.
+        words = line.split(b" ") if _TAB not in line else ()
+        if len(words) == 6 and words[0] == b"HMSG":
             _, name, number, reply, head, total = words
             subject = self._subjects.get(name)
             if subject is not None and number.isdigit() and head.isdigit() and total.isdigit():
                 size, whole = int(head), int(total)
                 if size <= whole:
                     return int(number), subject, reply.decode("utf-8", "replace"), size, whole
+        elif len(words) == 5 and words[0] == b"MSG":
+            _, name, number, reply, total = words
+            subject = self._subjects.get(name)
+            if subject is not None and number.isdigit() and total.isdigit():
+                return int(number), subject, reply.decode("utf-8", "replace"), 0, int(total)
         # A subject may hold vertical tabs and form feeds, at which `split()` would cut it, too.
-        words = line.split() if b"\v" not in line and b"\f" not in line else _BLANKS.split(line.strip(b" \t"))
+        words = line.split() if _VERTICAL_TAB not in line and _FORM_FEED not in line else _BLANKS.split(line.strip(b" \t"))
         verb = words[0] if words and line.startswith(words[0]) else b""
         if verb == b"MSG":
             return self._message(line, words, 0)
@@ -262,8 +269,8 @@ def parse_headers(block: bytes) -> Headers:
     Of a name that comes twice the last value counts. A block that is not one gives no headers, as a message must not
     be lost for a foreign client's mistake in them.
     """
-    if block.startswith(_ID) and block.find(b"\r\n", len(_ID)) == len(block) - 4:  # as most stored messages
-        return {"Nats-Msg-Id": block[len(_ID) : -4].strip().decode("utf-8", "replace")}
+    if (only := _ONLY_ID(block)) is not None:  # as most stored messages
+        return {"Nats-Msg-Id": only[1].decode()}
     if block == _BARE_NO_RESPONDERS:
         return NO_RESPONDERS
     if (only := _ONE_HEADER.fullmatch(block)) is not None:
