@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import faulthandler
+import gc
 import importlib
 import json
 import os
@@ -47,6 +48,12 @@ class Channel:
         """Sends one line: a word, and what belongs to it."""
         self._out.write(json.dumps({"word": word, **facts}) + "\n")
         self._out.flush()
+
+    def ready(self) -> None:
+        """Tells the parent that a side is ready to be timed. It collects garbage first: the full collection that is due
+        after the imports takes 15 ms, and would fall into a short measurement of one side but not of the other."""
+        gc.collect()
+        self.tell("ready")
 
     async def told(self, *, timeout_s: float = 60.0) -> dict[str, Any]:
         """What the parent says next. Raises TimeoutError."""

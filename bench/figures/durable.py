@@ -46,8 +46,7 @@ FIGURE = Figure(
             unit="events/s",
             ours="agentbus",
             theirs="nats-py",
-            bar=1.0,
-            hoped=2.0,
+            bar=2.0,
         ),
         Comparison(
             title="durable events stored",

@@ -46,7 +46,7 @@ async def ask(channel: Channel, *, count: int, width: int) -> dict[str, Any]:
         await runtime.send_message(question, to)
 
     await at_once(request, 64, width)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     rate = count / await at_once(request, count, width)
     await runtime.stop()

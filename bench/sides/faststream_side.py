@@ -39,7 +39,7 @@ async def hear_events(channel: Channel, *, url: str, subject: str, count: int) -
 
     async with broker:
         await broker.start()
-        channel.tell("ready")
+        channel.ready()
         return await tally.result()
 
 
@@ -47,7 +47,7 @@ async def publish_events(channel: Channel, *, url: str, subject: str, count: int
     """Publishes the same model in a loop."""
     sample = Sample(**sample_fields())
     async with NatsBroker(url, logger=None) as broker:
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         began = time.monotonic()
         for _ in range(count):

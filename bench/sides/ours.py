@@ -94,7 +94,7 @@ async def hear_events(channel: Channel, *, url: str, realm: str, count: int) -> 
     """Receives events in an `@on` coroutine."""
     tally = Tally(count)
     async with Node(url, realm=realm, agents=[Hearer(tally)]) as node:
-        channel.tell("ready")
+        channel.ready()
         result = await tally.result()
         counters = node.statistics().agents["hearer"]
         return {**result, "statistics": repr(counters)}
@@ -106,7 +106,7 @@ async def publish_events(channel: Channel, *, url: str, realm: str, count: int, 
     message = Sample(**fields)
     assert message.ByteSize() == SAMPLE_BYTES, f"the sample has {message.ByteSize()} bytes"
     async with Node(url, realm=realm) as node:
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         began = time.monotonic()
         if built:
@@ -123,7 +123,7 @@ async def publish_events(channel: Channel, *, url: str, realm: str, count: int, 
 async def answer_requests(channel: Channel, *, url: str, realm: str) -> dict[str, Any]:
     """Answers each request with what came."""
     async with Node(url, realm=realm, agents=[Echo()]):
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
     return {}
 
@@ -140,7 +140,7 @@ async def ask(
             await node.request(question, Answer, to=to)
 
         await at_once(request, max(64, count // 10), width)
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         if width == 1:
             before = time.process_time()
@@ -154,7 +154,7 @@ async def store_events(channel: Channel, *, url: str, realm: str, count: int, wi
     """Publishes durable events, `width` at once."""
     message = Sample(**sample_fields())
     async with Node(url, realm=realm) as node:
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         began = time.monotonic()
         await at_once(lambda: node.publish(message, durable=True), count, width)
@@ -168,7 +168,7 @@ async def hear_stored(channel: Channel, *, url: str, realm: str, count: int) -> 
     tally = Tally(count)
     node = Node(url, realm=realm, agents=[Keeper(tally)])
     async with node:
-        channel.tell("ready")
+        channel.ready()
         result = await tally.result()
     return {**result, "unsettled": await unsettled(url, [node.streams.log, node.streams.dead])}
 
@@ -188,7 +188,7 @@ async def work(channel: Channel, *, url: str, realm: str, agents: int) -> dict[s
     """Hosts workers until told to stop; says how many jobs are done, and when the last was, when asked."""
     done: list[float] = []
     async with Node(url, realm=realm, agents={f"worker-{place}": Worker(done) for place in range(agents)}):
-        channel.tell("ready")
+        channel.ready()
         while True:
             told = await channel.told()
             if told.get("stop"):
@@ -199,7 +199,7 @@ async def work(channel: Channel, *, url: str, realm: str, agents: int) -> dict[s
 async def burst(channel: Channel, *, url: str, realm: str, count: int) -> dict[str, Any]:
     """Publishes jobs as fast as it can, each in a frame of its own."""
     async with Node(url, realm=realm) as node:
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         began = time.monotonic()
         for number in range(count):
@@ -210,7 +210,7 @@ async def burst(channel: Channel, *, url: str, realm: str, count: int) -> dict[s
 async def serve_until_terminated(channel: Channel, *, url: str, realm: str) -> dict[str, Any]:
     """Runs an agent until SIGTERM."""
     async with Node(url, realm=realm, agents=[Busybody()]) as node:
-        channel.tell("ready")
+        channel.ready()
         await node.run()
         return {"stopped_s": time.monotonic()}
 
@@ -242,7 +242,7 @@ async def press(channel: Channel, *, url: str, realm: str, rate: float, width: i
     async with Node(url, realm=realm) as node:
         tasks = [asyncio.create_task(ask_on(node), name=f"ask-{place}") for place in range(width)]
         tasks.append(asyncio.create_task(send_on(node), name="send"))
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         stop.set()
         with suppress(TimeoutError):

@@ -38,7 +38,7 @@ async def ask(channel: Channel, *, count: int, width: int, futures: bool = False
     question = Question(123456, octets(REQUEST_BYTES - 6))
     run = _open_asks if futures else _threads
     run(actor, question, max(64, count // 10), width)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     began, before = time.perf_counter(), time.process_time()
     run(actor, question, count, width)

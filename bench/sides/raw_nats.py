@@ -30,7 +30,7 @@ async def hear_events(channel: Channel, *, url: str, subject: str, count: int) -
 
     await client.subscribe(subject, cb=heard)
     await client.flush()
-    channel.tell("ready")
+    channel.ready()
     result = await tally.result()
     await client.close()
     return result
@@ -40,7 +40,7 @@ async def publish_events(channel: Channel, *, url: str, subject: str, count: int
     """Publishes the same bytes in a loop."""
     client = await nats.connect(url)
     payload = octets(size)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     began = time.monotonic()
     for _ in range(count):
@@ -64,7 +64,7 @@ async def hear_numbers(channel: Channel, *, url: str, subject: str, count: int) 
 
     await client.subscribe(subject, cb=heard)
     await client.flush()
-    channel.tell("ready")
+    channel.ready()
     result = await tally.result()
     await client.close()
     if wrong:
@@ -76,7 +76,7 @@ async def publish_numbers(channel: Channel, *, url: str, subject: str, count: in
     """Publishes the numbers from 0, each in a payload of `size` bytes."""
     client = await nats.connect(url)
     filling = octets(size - 4)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     began = time.monotonic()
     for number in range(count):
@@ -96,7 +96,7 @@ async def answer_requests(channel: Channel, *, url: str, subject: str) -> dict[s
 
     await client.subscribe(subject, cb=answer)
     await client.flush()
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     await client.close()
     return {}
@@ -111,7 +111,7 @@ async def ask(channel: Channel, *, url: str, subject: str, count: int, width: in
         await client.request(subject, payload, timeout=5)
 
     await at_once(request, max(64, count // 10), width)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     if width == 1:
         result = {"p50_us": median(await one_at_a_time(request, count)) * 1e6}
@@ -128,7 +128,7 @@ async def store_events(
     client = await nats.connect(url)
     stored = client.jetstream()
     payload = octets(size)
-    channel.tell("ready")
+    channel.ready()
     await channel.told()
     began = time.monotonic()
     await at_once(lambda: stored.publish(subject, payload, stream=stream), count, width)
@@ -147,7 +147,7 @@ async def hear_stored(
     pulled = await storage.pull_subscribe(subject, durable="bench", stream=stream)
     tally = Tally(count)
     finished = asyncio.ensure_future(tally.result())
-    channel.tell("ready")
+    channel.ready()
     while tally.count < count and not finished.done():
         try:
             messages = await pulled.fetch(width, timeout=0.5)

@@ -53,7 +53,7 @@ async def hear_events(
     guard = guard_of(realm, "hearing", "hearer", "keeper") if signed else None
     agent = Keeper(tally) if durable else Hearer(tally)
     async with Node(url, realm=realm, name="hearing", guard=guard, agents=[agent]) as node:
-        channel.tell("ready")
+        channel.ready()
         began = time.process_time()
         result = await tally.result()
         return {**result, "refused": node.statistics().malformed, "cpu_s": time.process_time() - began}
@@ -67,7 +67,7 @@ async def publish_events(
     assert message.ByteSize() == SAMPLE_BYTES, f"the sample has {message.ByteSize()} bytes"
     guard = guard_of(realm, "speaking") if signed else None
     async with Node(url, realm=realm, name="speaking", guard=guard) as node:
-        channel.tell("ready")
+        channel.ready()
         await channel.told()
         began, cpu = time.monotonic(), time.process_time()
         if durable:
