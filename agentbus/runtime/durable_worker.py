@@ -171,7 +171,8 @@ class DurableWorker(Worker):
         clean = context.copy()
         start = now = time()
         while host.running:
-            self._let_go(now)
+            if self._reported_s < now - self.on_spec.ack_wait_s:  # as in `_let_go`, without a call for each event
+                self._let_go(now)
             if not mailbox.size:
                 await asyncio.sleep(0)  # the stream's next event is often there by then, and needs no new task
                 if not (mailbox.size and host.running):

@@ -34,13 +34,25 @@ _STORED = re.compile(
 )
 _FLOW = b'{"type":"ack"'
 """Begins what the server says in between, of its speed."""
-_ID = MESSAGE_ID.encode()
+_ID = f"NATS/1.0\r\n{MESSAGE_ID}: "
 _BEGIN, _GO_ON, _COMMIT = range(3)
 _ENDS = tuple(f".{number}.{_BEGIN if number == 1 else _GO_ON}.$FI" for number in range(MOST))
 """The ends of the reply subjects of a burst, by the messages' numbers, except for the last."""
 
 _Write = tuple[str, bytes, str, asyncio.Future[Stored | Unplaced]]
 """Subject, body, id, and what will be known of it."""
+
+
+_SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (vars(Stored)[name].__set__ for name in ("stream", "sequence", "duplicate"))
+
+
+def _stored(stream: str, sequence: int) -> Stored:
+    """A new message's place, in half the time of the constructor of a frozen class."""
+    stored = object.__new__(Stored)
+    _SET_STREAM(stored, stream)
+    _SET_SEQUENCE(stored, sequence)
+    _SET_DUPLICATE(stored, False)
+    return stored
 
 
 class _Burst:
@@ -116,7 +128,7 @@ class Bursts:
         alone = f"{self._prefix}.{name}"
         batch = f"{alone}.{self._prefix[-12:]}{name}.{MOST}.fail"
         questions: list[Question] = [
-            (subject, body, batch + end, b"NATS/1.0\r\n%b: %b\r\n\r\n" % (_ID, message_id.encode()))
+            (subject, body, batch + end, f"{_ID}{message_id}\r\n\r\n".encode())
             for (subject, body, message_id, _), end in zip(writes, _ENDS, strict=False)
         ]
         subject, body, _, block = questions[last]
@@ -165,6 +177,6 @@ class Bursts:
             if place.done():
                 continue
             if stream:
-                place.set_result(Stored(stream=stream, sequence=sequence))
+                place.set_result(_stored(stream, sequence))
             else:
                 place.set_result(Unplaced(subject, body, message_id, stored, sent_s))
