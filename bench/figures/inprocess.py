@@ -15,7 +15,7 @@ WIDTH = 64
 
 async def ours(ground: Ground, *, width: int) -> Measures:
     """agentbus: a node that asks its own agent over ``memory://``."""
-    count = ground.count(50_000 if width > 1 else 10_000, 1_000)
+    count = ground.count(50_000 if width > 1 else 20_480, 1_000)
     options = {"url": "memory://", "realm": "bench", "count": count, "width": width, "size": REQUEST_BYTES}
     return await alone("bench.sides.ours:ask", {**options, "to": "echo", "alone": True})
 

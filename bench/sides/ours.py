@@ -142,11 +142,14 @@ async def ask(
         await at_once(request, max(64, count // 10), width)
         channel.ready()
         await channel.told()
+        if width == 1 and alone:  # in a bare loop, as Pykka's side
+            began, before = time.perf_counter(), time.process_time()
+            for _ in range(count):
+                await node.request(question, Answer, to=to)
+            took, used = time.perf_counter() - began, time.process_time() - before
+            return {"rate": count / took, "cpu_us": used / count * 1e6}
         if width == 1:
-            before = time.process_time()
-            took = await one_at_a_time(request, count)
-            used = time.process_time() - before
-            return {"p50_us": median(took) * 1e6, "rate": count / sum(took), "cpu_us": used / count * 1e6}
+            return {"p50_us": median(await one_at_a_time(request, count)) * 1e6}
         return {"rate": count / await at_once(request, count, width)}
 
 
