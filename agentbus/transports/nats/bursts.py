@@ -43,7 +43,9 @@ _Write = tuple[str, bytes, str, asyncio.Future[Stored | Unplaced]]
 """Subject, body, id, and what will be known of it."""
 
 
-_SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (vars(Stored)[name].__set__ for name in ("stream", "sequence", "duplicate"))
+_SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (
+    vars(Stored)[name].__set__ for name in ("stream", "sequence", "duplicate")
+)
 
 
 def _stored(stream: str, sequence: int) -> Stored:

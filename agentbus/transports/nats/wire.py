@@ -220,7 +220,9 @@ class Reader:
             if subject is not None and number.isdigit() and total.isdigit():
                 return int(number), subject, reply.decode("utf-8", "replace"), 0, int(total)
         # A subject may hold vertical tabs and form feeds, at which `split()` would cut it, too.
-        words = line.split() if _VERTICAL_TAB not in line and _FORM_FEED not in line else _BLANKS.split(line.strip(b" \t"))
+        words = (
+            line.split() if _VERTICAL_TAB not in line and _FORM_FEED not in line else _BLANKS.split(line.strip(b" \t"))
+        )
         verb = words[0] if words and line.startswith(words[0]) else b""
         if verb == b"MSG":
             return self._message(line, words, 0)
