@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import pickle
 import re
 import runpy
@@ -13,6 +14,9 @@ import pytest
 
 import agentbus
 from agentbus._moved import MOVED
+from agentbus.transports.memory import MemoryTransport
+from agentbus.transports.nats import NatsTransport
+from agentbus.transports.transport import Transport
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -43,6 +47,14 @@ def test_each_released_module_has_its_names() -> None:
         f"{module}.{name}" for module, names in NAMES.items() for name in names if not hasattr(load(module), name)
     }
     assert missing == set()
+
+
+@pytest.mark.parametrize("kind", [MemoryTransport, NatsTransport])
+def test_a_transport_has_coroutine_functions_where_its_interface_has(kind: type) -> None:
+    """Mocks and decorators of programs ask for that."""
+    wanted = {name for name, _ in inspect.getmembers(Transport, inspect.iscoroutinefunction)}
+    assert "store" in wanted
+    assert wanted <= {name for name, _ in inspect.getmembers(kind, inspect.iscoroutinefunction)}
 
 
 def load(path: str) -> object:

@@ -16,7 +16,6 @@ import random
 import secrets
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
 
 from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
 from ...observability.loggers import get_logger
@@ -51,11 +50,6 @@ from .reconnect import Supervisor
 from .statistics import FaultLog, NatsStatistics
 from .storing import Storing
 from .wire import Interest, checked_subject, encode_headers
-
-if TYPE_CHECKING:
-    from types import CoroutineType
-else:  # before Python 3.13 that takes no arguments, and type hints can't be read
-    from collections.abc import Coroutine as CoroutineType
 
 __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
 
@@ -348,7 +342,7 @@ class NatsTransport:
             return
         await self._stream.ensure_stream(spec, timeout_s)
 
-    def store(
+    async def store(
         self,
         subject: str,
         body: bytes,
@@ -359,11 +353,11 @@ class NatsTransport:
         among: str = "",
         ttl_s: float | None = None,
         timeout_s: float = 5.0,
-    ) -> CoroutineType[Any, Any, Stored]:
+    ) -> Stored:
         """See `Transport.store`."""
         if not headers and expected is None and ttl_s is None and not among:
-            return self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
-        return self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
+            return await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
+        return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
 
     def together(self, subject: str) -> Together | None:
         """See `Gathering.together`. A subclass with a `store` of its own gets each message there."""
