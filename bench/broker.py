@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import socket
 import subprocess
 import tempfile
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from agentbus.testing.cluster import free_ports
 from agentbus.transports.embedded.binary import find_server
 
 START_S = 60.0
@@ -32,7 +32,7 @@ class Broker:
     """
 
     def __init__(self, folder: Path) -> None:
-        self._port = _free_port()
+        (self._port,) = free_ports(1)
         self.url = f"nats://127.0.0.1:{self._port}"
         self._config, self._log = folder / "nats.conf", folder / "nats.log"
         store = folder / "jetstream"
@@ -90,12 +90,6 @@ def server_version() -> str:
     """What ``nats-server --version`` says."""
     said = subprocess.run([str(find_server()), "--version"], capture_output=True, text=True, timeout=10, check=True)
     return said.stdout.strip().removeprefix("nats-server: ")
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 def _write(path: Path, text: str) -> None:

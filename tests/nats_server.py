@@ -13,14 +13,14 @@ import sys
 import time
 from pathlib import Path
 
+from agentbus.testing.cluster import free_ports
+
 START_S = 60.0
 
 
 def free_port() -> int:
-    """A loopback port that nobody listens on now."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    """A loopback port that nobody listens on now, and that other tests do not get."""
+    return free_ports(1)[0]
 
 
 def binary() -> str:

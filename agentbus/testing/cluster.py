@@ -269,12 +269,12 @@ async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str,
 
 
 def free_ports(number: int) -> list[int]:
-    """Free loopback ports, all different."""
-    probes = [socket.socket() for _ in range(number)]
-    try:
-        for probe in probes:
-            probe.bind((_HOST, 0))
-        return [int(probe.getsockname()[1]) for probe in probes]
-    finally:
-        for probe in probes:
-            probe.close()
+    """Free loopback ports, all different. For a minute, Linux gives them to nobody else who asks for any free port."""
+    return [_reserved_port() for _ in range(number)]
+
+
+def _reserved_port() -> int:
+    """A port with a closed connection in the state TIME_WAIT. Servers can listen there: they set ``SO_REUSEADDR``."""
+    with socket.create_server((_HOST, 0)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()  # the side that closes first keeps that state
+        return int(listener.getsockname()[1])

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 
 import pytest
 
 from agentbus.errors import ServerFailed
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster
+from agentbus.testing.cluster import free_ports
 from agentbus.transports.nats.transport import NatsTransport
 
 
@@ -73,3 +75,15 @@ async def test_a_cluster_of_one_and_its_errors() -> None:
         cluster.thaw(0)
         await transport.close()
     assert cluster.running == ()
+
+
+def test_a_free_port_is_given_to_nobody_else_and_takes_a_server() -> None:
+    ports = free_ports(100)
+    others = set()
+    for _ in range(3000):  # without the reservation, about twenty of these would be among the hundred
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            others.add(probe.getsockname()[1])
+    assert len(set(ports)) == 100
+    assert not others & set(ports)
+    socket.create_server(("127.0.0.1", ports[0])).close()

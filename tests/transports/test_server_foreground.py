@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
+from agentbus.testing.cluster import free_ports
 from agentbus.transports.embedded.config import ServerOptions, server_folder
 from agentbus.transports.embedded.foreground import Credentials, serve
 from agentbus.transports.embedded.server import acquire
@@ -28,9 +29,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 
 async def test_it_runs_where_it_is_told_and_goes_with_the_context(folder: Path) -> None:
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
+    (port,) = free_ports(1)
     async with serve(folder, port=port, options=ServerOptions(max_payload=1 << 16)) as server:
         assert (server.address.host, server.address.port) == ("127.0.0.1", port)
         assert await works(server.address)
