@@ -9,9 +9,10 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from .lag import lagging_links, pytest_addoption
 from .secrets_shown import pytest_runtest_makereport
 
-__all__ = ["pytest_runtest_makereport"]
+__all__ = ["lagging_links", "pytest_addoption", "pytest_runtest_makereport"]
 
 # Property tests draw the same examples in each run, and take the time that a busy machine needs. With
 # `--hypothesis-profile=default` they draw others.

@@ -143,6 +143,7 @@ async def test_each_pattern_and_group_of_a_node_hears_a_frame_once(url: str) -> 
         await a.publish(Reading(), topic="floor.1")
         await until(lambda: len(ears.heard) == 4)
         assert sorted(ears.heard) == ["all", "one", "topic", "two"]
+        await until(lambda: seen)
         bare.transport.send(seen[0].subject, seen[0].body)
         await until(lambda: b.statistics().malformed == 4)
         assert len(ears.heard) == 4

@@ -53,7 +53,9 @@ async def test_a_burst_has_few_acknowledgements_and_each_message_its_place(
 ) -> None:
     transport = await connect(nats_server.url)
     await transport.ensure_stream(SPEC)
-    places = await fill(transport, "a", 20)
+    places: dict[bytes, Stored] = {}
+    for turn in range(20):  # all lanes begin together: single acknowledgements that come one by one would spread them
+        places |= await fill(transport, f"a{turn}", 1)
     assert transport.statistics().received < 20 * LANES / 2
     assert {body: place.sequence for body, place in places.items()} == await kept(transport, 20 * LANES)
     assert {(place.stream, place.duplicate) for place in places.values()} == {("log", False)}
