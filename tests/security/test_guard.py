@@ -75,6 +75,7 @@ async def test_replays_and_what_was_moved_or_altered_are_refused_and_counted(url
         await bare.flush()
         await a.publish(Reading(room="once"))
         await a.request(TargetRequest(), TargetReply, to="hall")
+        await bare.flush()
         event, question = frames(seen, ".ev.")[0], frames(seen, ".to.")[0]
         again = [
             (event.subject, event.body, ""),

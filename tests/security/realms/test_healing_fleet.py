@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 
@@ -87,6 +86,8 @@ async def test_a_fleet_works_convicts_a_liar_and_takes_a_second_life_back(worlds
         for each in fleet.values():
             await stack.enter_async_context(each.node)
         await until(lambda: all(each.peers == {*held} for each in fleet.values()), "all know all")
+        # A node refuses frames that were issued before its start, and some may have been on their way then.
+        early = {name: each.identity.guard.counters.replayed for name, each in fleet.items()}
         await until(lambda: fleet[LIAR].worker.held, "the liar has something to lie about")
         journal = Journal(feeder.transport, "plant", JOB)
         for index, (shard, body) in enumerate(inputs):
@@ -109,7 +110,7 @@ async def test_a_fleet_works_convicts_a_liar_and_takes_a_second_life_back(worlds
         second = member(Identity(held[LIAR]))
         await stack.enter_async_context(second.node)
         await until(lambda: all(each.peers == {*held} for each in (*honest, second)), "it is back")
-        assert Counter(each.identity.node for each in honest if each.refused) == Counter()
+        assert [each.refused for each in honest] == [early[each.identity.node] for each in honest]
         for each in (*honest, second):
             await each.node.stop()
         denied = {each.identity.node: each.denied for each in (*fleet.values(), second)}
