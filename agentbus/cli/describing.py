@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
-from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch
+from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.messaging.inbound import foreign_error
 from agentbus.subjects import Subjects, check_name
 
@@ -62,6 +62,10 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
         answer = await node.request(DescribeTypes(), TypeDescriptions, to=agent, timeout_s=ANSWER_S)
     except SchemaMismatch:
         return
+    except Unauthorized as error:
+        if "its role does not allow it" not in str(error):
+            raise
+        raise Unauthorized(f"{error}; that of an operator does") from None
     known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
 
 

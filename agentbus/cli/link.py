@@ -187,7 +187,7 @@ def link_watcher() -> LinkWatcher:
     was = [LinkState.CONNECTING]
 
     def watch(state: LinkState, why: str) -> None:
-        if state is LinkState.RECONNECTING or was[-1] is LinkState.RECONNECTING:
+        if state is LinkState.RECONNECTING or (state is LinkState.CONNECTED and was[-1] is LinkState.RECONNECTING):
             note(f"{state.value}: {why}" if why else state.value)
         was[-1] = state
 

@@ -93,6 +93,7 @@ class Command:
             rate=Rate(*rate, arguments.duration) if rate else None,
             duration_s=arguments.duration,
             in_flight=arguments.in_flight,
+            timeout_s=arguments.timeout,
         )
 
     async def run(self) -> None:
@@ -144,7 +145,7 @@ class Command:
     def _step(self, found: Found, held: bool) -> None:
         assert self._limit is not None
         came = "holds" if held else "is broken" + (", but the generator was held up" if found.spoiled else "")
-        output.note(f"{found.asked}: {self._limit.told(found)}: {self._limit.text} {came}")
+        output.note(f"{found.asked}: {report.measured(self._limit, found)}: {self._limit.text} {came}")
 
     # -- afterwards ------------------------------------------------------------------------------------------------
 
@@ -162,8 +163,8 @@ class Command:
                 self._show(found, lines, judged=finding is None)
         finally:  # also if nobody reads the results
             if self._arguments.plot and found is not None:
-                self._write(report.page(found, lines or [found.limit.text]))
-        nothing = found is None or not found.generator.answered or (finding is not None and finding.held is None)
+                self._write(report.page(found, lines if finding is not None else [found.limit.text, *lines]))
+        nothing = found is None or not found.succeeded or (finding is not None and (finding.gone or not finding.held))
         self.status = INTERRUPTED if self._stop.is_set() else int(bool(true) or nothing)
 
     def _show(self, found: Found | None, lines: list[str], *, judged: bool) -> None:
@@ -185,6 +186,7 @@ class Command:
             told["found"] = {
                 "limit": finding.limit.text,
                 "rate": round(finding.rate, 3),
+                "gone": finding.gone,
                 "broken_at": broke.asked if broke is not None else None,
                 "limited_by": broke.limit.who if broke is not None else None,
                 "text": broke.limit.text if broke is not None else "",

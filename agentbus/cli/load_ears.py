@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from agentbus.errors import meant
-from agentbus.load.events import Heard
+from agentbus.load.hearers import Heard
+from agentbus.subjects import matches
 
 from .services import Service
 
@@ -30,6 +31,12 @@ class Ear(NamedTuple):
     topic: str | None
     shared: bool
     durable: bool
+
+    def hears(self, topic: str) -> bool:
+        """Whether it may hear that topic. The name of a node or an agent in its pattern is not known here."""
+        if self.topic is None or "{" in self.topic:
+            return True
+        return matches(self.topic, topic) if self.topic and topic else self.topic == topic
 
 
 def read_ears(services: Iterable[Service]) -> list[Ear]:
@@ -62,7 +69,7 @@ def read_heard(body: bytes, wanted: set[tuple[str, str]]) -> list[Heard]:
         for name, counts in told["data"]["behaviors"].items():
             if (agent, name) in wanted:
                 more = counts["data"]
-                given_up = more["dropped"] + more["refused"] + more["expired"]
+                given_up = more["dropped"] + more["expired"]  # refusals are among the errors
                 found.append(Heard(f"{node}, {agent}.{name}", more["handled"], counts["num_errors"], given_up))
         return found
     return []

@@ -16,6 +16,8 @@ _NUMBER = re.compile(r"\{\{\s*number\s*(?:%\s*(0*[1-9]\d*)\s*)?\}\}")
 _MEANT = re.compile(r"\{\{\s*number\s*(?:[^\w\s{}][^{}]*)?\}\}", re.IGNORECASE)
 """What was to be a number: `{{number+1}}`, `{{Number}}`. Other text between braces is text."""
 _BRACES = re.compile(r"\{\{[^{}]*\}\}")
+_ENTRY = re.compile(r"[^\s,]")
+"""The begin of an array's next entry, or the array's end."""
 _LINES = "write one JSON object a line, or one array of them"
 
 
@@ -69,14 +71,39 @@ def _in(content: bytes, name: str) -> list[Text]:
     try:
         whole: Any = json.loads(text)
     except (ValueError, RecursionError):
-        lines = enumerate(text.split("\n"), 1)  # not by `splitlines`: a text in JSON may hold other ends of lines
-        found = [Text(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()]
+        found = _with_numbers(text, name)
+        if found is None:
+            lines = enumerate(text.split("\n"), 1)  # not by `splitlines`: a text in JSON may hold other ends of lines
+            found = [Text(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()]
     else:
         entries = cast("list[Any]", whole) if isinstance(whole, list) else [whole]
         written = (json.dumps(entry, ensure_ascii=False) for entry in entries)
         found = [Text(entry, f"{name}, message {number}") for number, entry in enumerate(written, 1)]
     if not found:
         raise UsageError(f"{name} has no message: {_LINES}")
+    return found
+
+
+def _with_numbers(text: str, name: str) -> list[Text] | None:
+    """The messages of an array, or the one object, that is JSON but for `{{number}}` in place of numbers. None if the
+    text is to be read line by line. Raises `UsageError` for an array with a mistake."""
+    masked = _NUMBER.sub(lambda found: "1" * len(found[0]), text)  # so each character keeps its place
+    is_array, decoder = masked.lstrip().startswith("["), json.JSONDecoder()
+    try:
+        decoder.decode(masked)
+    except json.JSONDecodeError as error:
+        if not is_array or error.msg == "Extra data":
+            return None
+        raise UsageError(f"{name}, line {error.lineno}: not JSON: {error.msg} (column {error.colno})") from None
+    except (ValueError, RecursionError):
+        return None
+    if not is_array:
+        return [Text(text.strip(), f"{name}, message 1")]
+    found: list[Text] = []
+    end = masked.index("[") + 1
+    while (begin := _ENTRY.search(masked, end)) is not None and begin[0] != "]":
+        _, end = decoder.raw_decode(masked, begin.start())
+        found.append(Text(text[begin.start() : end], f"{name}, message {len(found) + 1}"))
     return found
 
 

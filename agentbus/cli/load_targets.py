@@ -21,8 +21,9 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from agentbus.load.events import DurableEvents, Events, Heard
+from agentbus.load.events import DurableEvents, Events, Look
 from agentbus.load.generator import Sending
+from agentbus.load.hearers import Heard
 from agentbus.load.targets import Parts, Plain, Requests, Target
 from agentbus.messaging.calls import WITHOUT_FRAMES
 from agentbus.runtime.node import Node
@@ -159,7 +160,11 @@ class Finder:
             who = f"agent {self._agent!r} hears" if self._agent else "the agents hear"
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
             raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(there, self._kind)}")
-        ear, topic = ears[0], self._arguments.topic
+        topic = self._arguments.topic
+        ear = next((each for each in ears if topic is None or each.hears(topic)), None)
+        if ear is None:
+            heard = ", ".join(sorted({each.topic or "none" for each in ears}))
+            raise UsageError(f"--topic {topic!r}: nobody hears it; the topics of {ears[0].type} are {heard}")
         if self._known.get(ear.type) is None:
             await self._learn(ear)
         if self._known.get(ear.type) is None:
@@ -170,10 +175,16 @@ class Finder:
             if not by_name and {"*", ">"} & set((ear.topic or "").split(".")):
                 raise UsageError(f"{ear.agent!r} hears topics {ear.topic}: say which by --topic")
             topic = ear.topic or ""
+        # Only behaviors that get the same events can be counted together.
+        alike = [each for each in ears if each.durable == ear.durable]
+        look = self._look(
+            alike if by_name else [each for each in alike if each.shared == ear.shared and each.hears(topic)]
+        )
+        given, timeout_s = (self._node, messages, topic, look), self._arguments.timeout
         if ear.durable:
-            return lambda: DurableEvents(self._node, messages, topic, self._look(ears), shared=True)
+            return partial(DurableEvents, *given, shared=True, timeout_s=timeout_s)
         to = self._agent if by_name else ""
-        return lambda: Events(self._node, messages, topic, self._look(ears), shared=ear.shared or by_name, agent=to)
+        return partial(Events, *given, shared=ear.shared or by_name, agent=to, timeout_s=timeout_s)
 
     async def _learn(self, ear: Ear) -> None:
         if self._arguments.identity is not None:
@@ -182,7 +193,7 @@ class Finder:
         files = await described_by(self._link, self._arguments.realm, ear.agent)
         self._known.add_set(files.SerializeToString(), f"what agent {ear.agent!r} describes")
 
-    def _look(self, ears: Sequence[Ear]) -> Callable[[], Any]:
+    def _look(self, ears: Sequence[Ear]) -> Look:
         """Asks what those behaviors have done so far. Nobody tells if the broker is away."""
         wanted = {(ear.agent, ear.behavior) for ear in ears}
 
@@ -191,7 +202,7 @@ class Finder:
                 return [heard for body in await self._told("STATS") for heard in read_heard(body, wanted)]
             return []
 
-        return look
+        return Look(look)
 
 
 async def _tried(make: Make) -> Make:

@@ -31,10 +31,10 @@ class Answerers:
         hand_on = self._calls.answered
 
         def answered(frame: Frame, key: bytes = b"") -> int:
-            if frame.type == self._reply:
-                self.answered[frame.epoch] += len(frame.answers)
-            elif frame.type == FAILURE_TYPE:
-                self.failed[frame.epoch] += len(frame.answers)
+            if frame.type in (self._reply, FAILURE_TYPE):
+                calls = map(self._calls.get, frame.answers)  # an answer for which nobody waits does not count
+                if wanted := sum(call is not None and not call.future.done() for call in calls):
+                    (self.answered if frame.type == self._reply else self.failed)[frame.epoch] += wanted
             return hand_on(frame, key)
 
         self._calls.answered = answered

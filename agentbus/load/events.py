@@ -6,38 +6,39 @@ import asyncio
 import time
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
 
 from google.protobuf.message import Message
 
+from ..agents.sender import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime.node import Node
 from .generator import LATER, Generator, Sending
+from .hearers import Heard, Hearers
 from .targets import Messages, Target
 
 CATCH_UP_S = 30.0
 """Seconds that agents have to handle the events that wait, as long as they go on."""
-
+LOOK_S = 0.05
+"""Seconds between two questions to the agents."""
 CONFIRM_S = 10.0
 """Seconds that the broker has to tell of the last events."""
 
 
-class Heard(NamedTuple):
-    """What one agent's behavior has done so far, on one node."""
+class Look:
+    """Asks the agents for their statistics, in all tests of one command.
 
-    node: str
-    handled: int
-    failed: int
-    dropped: int
+    Attributes:
+        last: the last statistics that were not empty.
+    """
 
-    @property
-    def over(self) -> int:
-        """How many events do not wait any more."""
-        return self.handled + self.failed + self.dropped
+    def __init__(self, ask: Callable[[], Awaitable[Sequence[Heard]]]) -> None:
+        self._ask = ask
+        self.last: Sequence[Heard] = ()
 
-
-Look = Callable[[], Awaitable[Sequence[Heard]]]
-"""Asks the agents."""
+    async def __call__(self) -> Sequence[Heard]:
+        told = await self._ask()
+        self.last = told or self.last
+        return told
 
 
 class _Events(Target[Message]):
@@ -48,16 +49,27 @@ class _Events(Target[Message]):
         topic: of the events.
         look: asks those who hear them.
         shared: whether each event is handled once, by one of the nodes; else by each.
+        timeout_s: the longest wait for the stream, and for the agents to handle another event.
     """
 
     answered = False
 
-    def __init__(self, node: Node, messages: Messages[Message], topic: str, look: Look, *, shared: bool) -> None:
+    def __init__(
+        self,
+        node: Node,
+        messages: Messages[Message],
+        topic: str,
+        look: Look,
+        *,
+        shared: bool,
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
         super().__init__(node, messages)
         self._topic = topic
         self._look = look
         self._shared = shared
-        self._before: dict[str, Heard] = {}
+        self._timeout_s = timeout_s
+        self._hearers = Hearers((), shared=shared)
         self._generator: Generator | None = None
 
     @abstractmethod
@@ -65,38 +77,32 @@ class _Events(Target[Message]):
 
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
-        self._before = {heard.node: heard for heard in await self._look()}
+        before = await self._look() or self._look.last  # agents that have gone since the last test are missed
+        self._hearers = Hearers(before, shared=self._shared)
 
     async def end(self, stop: asyncio.Event) -> None:
-        """Waits until the agents have handled what they were sent, or go on no more."""
+        """Waits until the agents have handled what they were sent, or have handled nothing for `timeout_s`."""
         assert self._generator is not None
-        since_s = time.monotonic()
-        rate = self._generator.answered / max(1e-9, since_s - self._generator.start_s)
-        waiting = await self._waiting()
-        self.behind_s = waiting / max(1e-9, rate)
-        while waiting and time.monotonic() - since_s < CATCH_UP_S and not stop.is_set():
-            left = await self._waiting()
-            if left >= waiting:
+        hearers, sent = self._hearers, self._generator.answered
+        since_s = moved_s = time.monotonic()
+        hearers.look(await self._look())
+        waiting = self.waiting = 0 if hearers.silent else hearers.waiting(sent)
+        self.behind_s = hearers.behind_s(sent, since_s - self._generator.start_s) if waiting else 0.0
+        while (left := hearers.waiting(sent)) and not stop.is_set():
+            now = time.monotonic()
+            if left != waiting:
+                waiting, moved_s = left, now
+            if now - moved_s >= self._timeout_s or now - since_s >= CATCH_UP_S:
                 break
-            waiting = left
-
-    async def _waiting(self) -> int:
-        """How many events wait at the agents, of which they tell what they have done since the begin."""
-        assert self._generator is not None
-        sent = self._generator.answered
-        none = Heard("", 0, 0, 0)
-        done: dict[str, Heard] = {}
-        for now in await self._look():
-            was = self._before.get(now.node, none)
-            counts = (now.handled - was.handled, now.failed - was.failed, now.dropped - was.dropped)
-            done[now.node] = Heard(now.node, *counts)
-        self.nodes = {node: heard.handled for node, heard in done.items()}
-        self.troubled = {node: heard.failed for node, heard in done.items() if heard.failed}
-        self.dropped = sum(heard.dropped for heard in done.values())
-        over = [heard.over for heard in done.values()]
-        if not over:  # who may not ask for statistics does not know
-            return 0
-        return max(0, sent - (sum(over) if self._shared else min(over)))
+            await asyncio.sleep(LOOK_S)
+            hearers.look(await self._look())
+        goes_on = stop.is_set() or time.monotonic() - moved_s < self._timeout_s
+        self.unhandled = hearers.unhandled(sent) - (left if goes_on else 0)
+        self.gone = hearers.silent if left and not goes_on else []
+        known = (heard for heard in hearers.done.values() if heard.over or heard.node not in hearers.silent)
+        self.nodes = {heard.node: heard.handled for heard in known}
+        self.troubled = {node: heard.failed for node, heard in hearers.done.items() if heard.failed}
+        self.dropped = sum(heard.dropped for heard in hearers.done.values())
 
     @property
     def facts(self) -> dict[str, float]:
@@ -114,9 +120,17 @@ class Events(_Events):
     inline = True
 
     def __init__(
-        self, node: Node, messages: Messages[Message], topic: str, look: Look, *, shared: bool, agent: str = ""
+        self,
+        node: Node,
+        messages: Messages[Message],
+        topic: str,
+        look: Look,
+        *,
+        shared: bool,
+        agent: str = "",
+        timeout_s: float = TIMEOUT_S,
     ) -> None:
-        super().__init__(node, messages, topic, look, shared=shared)
+        super().__init__(node, messages, topic, look, shared=shared, timeout_s=timeout_s)
         self._agent = agent
         self._sent: list[Sending] = []
         self._news = asyncio.Event()
@@ -169,4 +183,8 @@ class DurableEvents(_Events):
     measured = "the stream has the event"
 
     async def act(self, sending: Sending) -> None:
-        await self.node.publish(self.messages(sending.number), topic=self._topic, durable=True)
+        message = self.messages(sending.number)
+        if self._timeout_s == TIMEOUT_S:  # an event without further options takes less time
+            await self.node.publish(message, topic=self._topic, durable=True)
+        else:
+            await self.node.publish(message, topic=self._topic, durable=True, timeout_s=self._timeout_s)

@@ -12,7 +12,7 @@ from typing import Any
 from ..errors import AgentBusError
 from .conditions import Condition
 from .found import Found
-from .generator import Generator, Sending
+from .generator import Sending
 from .rates import steady
 from .search import Search, messages_for
 from .targets import Target
@@ -34,7 +34,9 @@ SETTLE_S = 30.0
 """Seconds that agents have to come back after an overload."""
 ALONE = 10
 """So many messages, one after another, show how long one takes that waits for no other."""
-BUSY = REFUSALS | LINK | {"NoResponders"}
+GONE = LINK | {"NoResponders"}
+"""Errors where the agents or the broker are not there."""
+BUSY = REFUSALS | GONE
 """Errors of agents that are not back yet."""
 QUICK = 3
 """So many answers in time, one after another, show that no other message waits."""
@@ -53,6 +55,7 @@ class Finding:
         guess: the test from which the search had its first rate; or the first one, if that was ended before its time.
         spoiled: how many tests were repeated because the generator was held up.
         interrupted: whether it was ended before its time.
+        gone: whether it has ended because the agents or the broker were not there any more.
     """
 
     limit: Condition
@@ -63,6 +66,7 @@ class Finding:
     alone_s: float = 0.0
     guess: Found | None = None
     interrupted: bool = False
+    gone: bool = False
 
     @property
     def rate(self) -> float:
@@ -116,7 +120,7 @@ class Finder:
         if first is None:
             first = await self._guess(finding)
         search = Search(first, first * LOWEST) if first else None
-        while search and search.rate is not None and not (finding.alone_s or self._stop.is_set()):
+        while search and search.rate is not None and not (finding.alone_s or finding.gone or self._stop.is_set()):
             rate = search.rate
             found = await self._step(rate)
             if found.interrupted:
@@ -128,14 +132,14 @@ class Finder:
                 finding.held, finding.failures = found, search.failures
             elif found.spoiled and finding.spoiled < SPOILED:
                 finding.spoiled += 1
-                await self._settle(found.generator)
+                finding.gone = not await self._settle(found)
                 continue
             search.tell(held)
             if not held:
                 if search.broke in (rate, inf):
                     finding.broke = found
-                await self._settle(found.generator)
-                if first == rate == search.broke:
+                finding.gone = not await self._settle(found)
+                if first == rate == search.broke and not finding.gone:
                     finding.alone_s = await self._alone_s()
         finding.interrupted = self._stop.is_set()
         return finding
@@ -171,20 +175,28 @@ class Finder:
         self._begin(plan)
         return await trial(self._make(), plan, self._names, self._stop, self._progress)
 
-    async def _settle(self, after: Generator) -> None:
+    async def _settle(self, found: Found) -> bool:
         """Waits until agents are quick again, so that the next test begins with an empty backlog. What was answered
-        does not wait any more, but agents may still work at what was given up."""
+        does not wait any more, but agents may still work at what was given up. Returns False if they are gone."""
+        after = found.generator
+        if not found.target.answered:  # the test has waited for them
+            return not found.target.gone and (bool(after.answered) or not GONE & after.failures.keys())
         if not (after.failures or after.open):
-            return
+            return True
         quick_s = max(self._limit.value, 3 * after.since_sent.at(0.0))
         target, quick = self._make(), 0
-        until_s = time.monotonic() + SETTLE_S
-        while target.answered and quick < QUICK and time.monotonic() < until_s and not self._stop.is_set():
+        began_s = there_s = time.monotonic()
+        while quick < QUICK and time.monotonic() < began_s + SETTLE_S and not self._stop.is_set():
             took_s, error = await _one(target)
+            if error not in GONE:
+                there_s = time.monotonic()
+            elif time.monotonic() - there_s >= min(self._plan.timeout_s, SETTLE_S / 2):
+                return False
             away = error in BUSY  # another error is an answer as any
             quick = quick + 1 if took_s <= quick_s and not away else 0
             if away:
                 await asyncio.sleep(0.1)
+        return True
 
     async def _alone_s(self) -> float:
         """How long a message takes that waits for no other: the shortest of some. 0 if that is within the limit, or

@@ -10,7 +10,10 @@ from typing import Any
 from .generator import Generator
 from .latency import Latencies
 from .targets import Target
-from .verdict import FULL, KEPT, Limit, Signs, judge
+from .verdict import FULL, KEPT, Backlog, Limit, Signs, judge
+
+NOT_HANDLED = "NotHandled"
+"""Among the types of errors: events that the broker has got, and that were not handled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,29 +43,49 @@ class Found:
     judged: tuple[float, float | None] = (50.0, None)
 
     @property
+    def succeeded(self) -> int:
+        """Messages that came to a good end."""
+        return self.generator.answered - self.target.unhandled
+
+    @property
+    def failed(self) -> int:
+        """Messages that came to another end."""
+        return self.generator.failures.total() + self.target.unhandled
+
+    @property
+    def failures(self) -> dict[str, tuple[int, str]]:
+        """How many failed of each kind, and why one did; the most frequent first."""
+        one, target = self.generator, self.target
+        found = {kind: (count, one.said[kind]) for kind, count in one.failures.items()}
+        if target.unhandled:
+            why = "their handlers have failed, full mailboxes have dropped them, or they have not arrived"
+            found[NOT_HANDLED] = target.unhandled, f"no statistics of {'; '.join(target.gone)}" if target.gone else why
+        return dict(sorted(found.items(), key=lambda item: -item[1][0]))
+
+    @property
     def rate(self) -> float:
         """Messages a second that came to a good end, to the last of them."""
         one = self.generator
-        return one.answered / max(1e-9, one.took_s, one.last_s - one.start_s)
+        return self.succeeded / max(1e-9, one.took_s, one.last_s - one.start_s)
 
     @property
     def errors(self) -> float:
         """The share that failed."""
-        return self.generator.failures.total() / max(1, self.generator.answered + self.generator.failures.total())
+        return self.failed / max(1, self.succeeded + self.failed)
 
     def at(self, percentile: float) -> float:
         """The latency at a percentile, seconds. A message that failed is later than any other."""
-        answered = self.generator.answered
-        place = percentile / 100 * (answered + self.generator.failures.total())
-        if place > answered or not answered:
-            return inf if self.generator.failures else 0.0
-        return self.generator.since_due.at(100 * place / answered)
+        good = self.succeeded
+        place = percentile / 100 * (good + self.failed)
+        if place > good or not good:
+            return inf if self.failed else 0.0
+        return self.generator.since_due.at(100 * place / good)
 
     @property
     def limit(self) -> Limit:
         """What held the test back."""
         percentile, limit_s = self.judged
-        one = self.generator
+        one, target = self.generator, self.target
         latency_s = self.at(percentile)
         return judge(
             Signs(
@@ -76,8 +99,9 @@ class Found:
                 broker_s=self.broker.at(percentile),
                 limit_s=limit_s,
                 open=one.open,
-                dropped=self.target.dropped,
+                dropped=target.dropped,
                 quarters_s=one.timeline.quarters(),
+                events=None if target.answered else Backlog(target.waiting, target.behind_s, bool(target.gone)),
             )
         )
 
@@ -109,9 +133,9 @@ class Found:
             "interrupted": self.interrupted,
             "due": one.due,
             "sent": one.sent,
-            "answered": one.answered,
+            "answered": self.succeeded,
             "open": one.open,
-            "errors": dict(one.failures),
+            "errors": {kind: count for kind, (count, _) in self.failures.items()},
             "rate": round(self.rate, 3),
             "seconds": round(one.took_s, 3),
             "latency_ms": one.since_due.summary(),
@@ -122,5 +146,5 @@ class Found:
             "broker_ms": self.broker.summary(),
             "limit": asdict(limit),
             "generator": asdict(one.strain),
-            "over_time": [moment._asdict() for moment in one.timeline.moments()],
+            "over_time": [moment._asdict() for moment in one.timeline.moments(until_s=one.took_s)],
         }

@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from . import chart
+from .conditions import Condition
 from .finding import Finding
 from .found import Found
 from .latency import PERCENTILES, Latencies
@@ -28,7 +29,7 @@ def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[
     heading = "since it was due" if since_sent is not None else "since it was sent (no schedule: not corrected)"
     rows = {heading: since_due, **({"since it was sent": since_sent} if since_sent is not None else {}), **(more or {})}
     for name, measured in rows.items():
-        table.add_row(name, *(f"{value:,.3f}" for value in measured.summary().values()))
+        table.add_row(name, *(f"{value:,.3f}" if measured.count else "-" for value in measured.summary().values()))
     return table
 
 
@@ -60,13 +61,20 @@ def _lines(found: Found) -> Iterator[str]:
     yield f"{target.what}, {found.asked}, {one.took_s:.1f} s{ended}; latencies end when {target.measured}"
     under_way = f", {one.open:,} without an end" if one.open else ""
     yield (
-        f"sent {one.sent:,} of {one.due:,}, succeeded {one.answered:,} ({found.rate:,.1f}/s), "
-        f"failed {one.failures.total():,} ({found.errors:.2%}){under_way}"
+        f"sent {one.sent:,} of {one.due:,}, succeeded {found.succeeded:,} ({found.rate:,.1f}/s), "
+        f"failed {found.failed:,} ({found.errors:.2%}){under_way}"
     )
-    for kind, count in one.failures.most_common():
-        yield f"  {count:,} {kind}: {one.said[kind]}"
+    for kind, (count, why) in found.failures.items():
+        yield f"  {count:,} {kind}: {why}"
     for name, value in target.facts.items():
         yield f"{name}: {shown(value)}"
+
+
+def measured(limit: Condition, found: Found) -> str:
+    """What a test of a search has measured of the limit. Agents that are further behind with events break it, too."""
+    behind_s = found.target.behind_s
+    behind = f", and the agents were {behind_s * 1e3:,.0f} ms behind" if behind_s > limit.value else ""
+    return f"{limit.told(found)}{behind}"
 
 
 def told(finding: Finding) -> list[str]:
@@ -81,27 +89,29 @@ def told(finding: Finding) -> list[str]:
     elif finding.alone_s:
         takes = "fails" if finding.alone_s == inf else f"takes {finding.alone_s * 1e3:,.1f} ms or more"
         lines.append(f"{limit.text} holds at no rate: a message {takes} even if it is the only one under way")
-    elif broke is not None and not finding.interrupted:
+    elif broke is not None and not (finding.interrupted or finding.gone):
         lines.append(f"{limit.text} holds at no rate")
-    elif not finding.interrupted:
+    elif not (finding.interrupted or finding.gone):
         lines.append(f"{limit.text}: there is no rate to find, because nothing was answered without an error")
     if broke is not None:
         short = f", and only {broke.generator.sent:,} of {broke.generator.due:,} were sent" if broke.short else ""
-        lines.append(f"at {broke.asked}, {limit.told(broke)}{short}")
+        lines.append(f"at {broke.asked}, {measured(limit, broke)}{short}")
         slow = 0 < finding.alone_s < inf and broke.limit.who == "agents"
         lines.append("Make the agents quicker: more of them do not help." if slow else broke.limit.text)
     if finding.spoiled:
         lines.append(f"repeated, because other work had held the generator up: {finding.spoiled} of the tests")
+    more = "the agents may take more" if held is not None else "no rate had been found to hold yet"
     if finding.interrupted:
-        more = "the agents may take more" if held is not None else "no rate had been found to hold yet"
         lines.append(f"The search was ended before its time: {more}.")
+    elif finding.gone:
+        lines.append(f"The search has ended because the agents or the broker are gone: {more}.")
     return lines
 
 
 def page(found: Found, lines: list[str]) -> str:
     """A self-contained page of HTML. `lines` stand at its top."""
     one, target = found.generator, found.target
-    moments = one.timeline.moments()
+    moments = one.timeline.moments(until_s=one.took_s)
     seconds = moments[0].seconds if moments else 1
     good = {moment.begin_s: moment.answered for moment in moments}
     bad = {moment.begin_s: moment.failed for moment in moments}

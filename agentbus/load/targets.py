@@ -46,7 +46,10 @@ class Target(ABC, Generic[M]):
         answered: whether there are answers.
         nodes: good ends by node: its name, or its epoch; `troubled`: errors likewise.
         more: further latencies, by their heading.
-        behind_s: so late were the agents when the last message had been sent, beyond the latencies.
+        waiting: events that waited at the agents when the last one had been sent; `behind_s`: the seconds that the
+            agents need for them.
+        unhandled: events that the broker has got, and that no handler has brought to a good end.
+        gone: the behaviors that told nothing at the end, while events were missing.
         dropped: messages that full mailboxes gave up.
     """
 
@@ -62,7 +65,8 @@ class Target(ABC, Generic[M]):
         self.troubled: Mapping[int, int] | Mapping[str, int] = {}
         self.more: dict[str, Latencies] = {}
         self.behind_s = 0.0
-        self.dropped = 0
+        self.waiting = self.unhandled = self.dropped = 0
+        self.gone: list[str] = []
 
     @abstractmethod
     async def act(self, sending: Sending) -> float | None:
@@ -150,7 +154,7 @@ class Parts(Target[Message]):
         first_s, last_s, count = 0.0, 0.0, 0
         async with Answer(port, self._reply, lambda: None, ask) as answer:
             async for _ in answer:
-                last_s = time.monotonic()
+                last_s = self._last_s = time.monotonic()
                 first_s = first_s or last_s
                 count += 1
                 self._parts += 1

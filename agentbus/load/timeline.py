@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from math import ceil, log
+from math import ceil, inf, log
 from statistics import median
 from typing import NamedTuple
 
@@ -43,13 +43,14 @@ class Timeline:
         """That message has failed."""
         self._failed[int(due_s)] += 1
 
-    def moments(self, most: int = 300) -> list[Moment]:
-        """The seconds in their order, several together if there are more than `most`."""
+    def moments(self, most: int = 300, *, until_s: float = inf) -> list[Moment]:
+        """The seconds in their order, several together if there are more than `most`. `until_s`: the end of the
+        sending, which may shorten the last of them."""
         if not (self._seconds or self._failed):
             return []
         last = max([*self._seconds, *self._failed])
         width = ceil((last + 1) / most)
-        return [self._moment(begin, width) for begin in range(0, last + 1, width)]
+        return [self._moment(begin, width, until_s) for begin in range(0, last + 1, width)]
 
     def quarters(self) -> tuple[float, float]:
         """The median latencies of the first and of the last quarter of the time, seconds."""
@@ -57,13 +58,14 @@ class Timeline:
         share = max(1, len(moments) // 4)
         return (median(moments[:share]), median(moments[-share:])) if moments else (0.0, 0.0)
 
-    def _moment(self, begin: int, width: int) -> Moment:
+    def _moment(self, begin: int, width: int, until_s: float) -> Moment:
         counts: Counter[int] = Counter()
         for second in range(begin, begin + width):
             counts.update(self._seconds.get(second, {}))
         failed = sum(self._failed[second] for second in range(begin, begin + width))
         middle, high = _at(counts, 0.5), _at(counts, 0.99)
-        return Moment(begin, width, counts.total() / width, failed / width, middle, high)
+        lasted_s = until_s - begin if 0 < until_s - begin < width else width
+        return Moment(begin, width, counts.total() / lasted_s, failed / lasted_s, middle, high)
 
 
 def _at(counts: Counter[int], share: float) -> float:

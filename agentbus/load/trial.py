@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from ..agents.sender import TIMEOUT_S
 from .found import Found
 from .generator import Generator
 from .pings import Pings
@@ -31,6 +32,7 @@ class Plan:
         in_flight: how many messages are under way at most; without a rate, always.
         percentile: by which the test is judged, and `limit_s`, the latency that it may have; None: any.
         most_late: the test ends as soon as more messages are later than the limit.
+        timeout_s: a search ends when agents or broker are away for so long.
     """
 
     rate: Rate | None
@@ -39,6 +41,7 @@ class Plan:
     percentile: float = 50.0
     limit_s: float | None = None
     most_late: int | None = None
+    timeout_s: float = TIMEOUT_S
 
     @property
     def asked(self) -> str:

@@ -29,10 +29,13 @@ GROWN_S = 0.05
 """Shorter ones are no queue, but chance."""
 OPEN = 0.1
 """If the test ended while so large a share of the messages had no answer, nothing can be said of a queue."""
+FEW = 0.01
+"""So small a share of the requests may stay without an answer for another reason than too much work."""
 REFUSALS = frozenset({"Busy", "DeadlineExceeded"})
 """Errors of agents that have too much to do."""
 LINK = frozenset({"NotConnected", "StorageFailed", "StorageFull"})
 """Errors of a broker that is away, or has no room."""
+MORE = "The agents were the limit: start more of them, or make them quicker."
 
 Who = Literal["nothing", "generator", "agents", "server"]
 
@@ -92,6 +95,21 @@ def signs_of(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> str:
     )
 
 
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """The agents at the end of a test of events.
+
+    Attributes:
+        waiting: the events that waited for them.
+        behind_s: the seconds that they need for these.
+        gone: whether some of them told nothing any more, while events were missing.
+    """
+
+    waiting: int = 0
+    behind_s: float = 0.0
+    gone: bool = False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Signs:
     """What a generator has noticed of agents that it does not host.
@@ -105,6 +123,7 @@ class Signs:
         limit_s: the latency that is allowed; None: any.
         dropped: messages that full mailboxes gave up.
         quarters_s: median latencies of the first and of the last quarter of the time.
+        events: None in a test of requests.
     """
 
     scheduled: bool
@@ -119,6 +138,16 @@ class Signs:
     open: int = 0
     dropped: int = 0
     quarters_s: tuple[float, float] = (0.0, 0.0)
+    events: Backlog | None = None
+
+    @property
+    def fell_behind(self) -> bool:
+        """Whether the agents took events more slowly than they were sent."""
+        if self.events is None:
+            return False
+        if self.limit_s is not None and self.events.behind_s > self.limit_s:
+            return True
+        return self.events.behind_s > GROWN_S and self.events.waiting > OPEN * self.sent
 
     @property
     def held_up(self) -> bool:
@@ -149,23 +178,34 @@ def judge(signs: Signs) -> Limit:
         return Limit("server", f"The broker was the limit: {away} messages found it away or without room. ({told})")
     if gone:
         return Limit("agents", f"The agents were the limit: {gone} messages found none of them there. ({told})")
+    if signs.events is not None and signs.events.gone:
+        return Limit("agents", f"The agents were the limit: some were gone at the end. ({told})")
+    if signs.events is not None and signs.fell_behind:
+        told = f"{signs.events.waiting:,} events waited at the end; {told}"
+        return Limit("agents", f"{MORE} ({told})")
     if signs.held_up:
         own = one.processor >= FULL
         remedy = "start the command several times, each with a part of the rate" if own else "free its machine of work"
         sent_all = signs.scheduled and signs.sent >= KEPT * signs.due
         what = "sent late, which is much of the latency" if sent_all else "was the limit"
         return Limit("generator", f"The generator {what}: {remedy}. ({told})")
-    if not (held or refused or slow or signs.dropped or signs.grown):
+    lost = signs.failures.get("DeadlineExceeded", 0)
+    few = refused == lost <= FEW * signs.sent
+    if few and not (held or slow or signs.dropped or signs.grown):
+        if lost:
+            text = f"The schedule was kept, but {lost:,} of the requests got no answer in time"
+            return Limit("nothing", f"{text}: a node may have ended, or some messages take long. ({told})")
         if signs.open > OPEN * signs.sent:
             text = f"Too early to say: {signs.open:,} messages had no answer yet"
             return Limit("nothing", f"{text}. If they became more each second, the agents were the limit. ({told})")
         if behind(signs.due, signs.sent, [one]):
             text = "All was sent, but some of it late, which counts in the latencies since it was due"
             return Limit("nothing", f"{text}: free the generator's machine of work. ({told})")
-        return Limit("nothing", f"The schedule was kept: the latencies are those of the agents. ({told})")
+        whose = "agents" if signs.events is None else "broker"
+        return Limit("nothing", f"The schedule was kept: the latencies are those of the {whose}. ({told})")
     if signs.broker_s >= CAUSE * signs.latency_s and not refused and not signs.dropped:
         return Limit("server", f"The broker was the limit: its round trip is most of the latency. ({told})")
     if signs.grown:
         first_s, last_s = signs.quarters_s
         told = f"latencies grew from {first_s * 1e3:.0f} to {last_s * 1e3:.0f} ms (medians); {told}"
-    return Limit("agents", f"The agents were the limit: start more of them, or make them quicker. ({told})")
+    return Limit("agents", f"{MORE} ({told})")

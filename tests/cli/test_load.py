@@ -12,8 +12,9 @@ import pytest
 
 from agentbus import Agent, Context, Node, Refused, on, rpc
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
-from tests.cli.commands import Ended, agentbus, end, line_with, running
+from tests.cli.commands import Ended, agentbus, end, finish, line_with, running
 from tests.nats_server import NatsServer
+from tests.waiting import until
 
 TYPES = ("--import", "examples.climate.v1.climate_pb2")
 FOREVER = ("--rate", "50", "--duration", "3600", "--timeout", "1")
@@ -41,6 +42,8 @@ class Speller(Agent):
     @rpc(Reading, Reading)
     async def spell(self, reading: Reading, ctx: Context) -> AsyncIterator[Reading]:
         for letter in reading.room:
+            if letter == "!":
+                raise Refused("no letter")
             yield Reading(room=letter)
 
 
@@ -50,6 +53,8 @@ class Ear(Agent):
 
     @on(Reading, topic="house.kitchen")
     async def hear(self, reading: Reading, ctx: Context) -> None:
+        if reading.room == "1!":
+            raise Refused("no such room")
         self.rooms.append(reading.room)
 
 
@@ -159,8 +164,9 @@ LINES = '{"room": "a"}\n{"room": "é"}\n'
         LINES.replace("\n", "\r\n").encode() + b"\r\n  \r\n",
         LINES.replace('"', '""').replace("{", '"{').replace("}", '}"').encode("utf-8-sig"),
         b'[{"room": "a"},\n {"room": "\\u00e9"}]',
+        '[\r\n {"room": "a", "celsius": {{number}}},\r\n {"room": "é",\r\n  "celsius": {{ number%9 }}}\r\n]'.encode(),
     ],
-    ids=["lines", "byte order mark", "UTF-16", "CRLF and empty lines", "cells of a spreadsheet", "an array"],
+    ids=["lines", "byte order mark", "UTF-16", "CRLF and empty lines", "cells of a spreadsheet", "an array", "numbers"],
 )
 async def test_messages_come_from_a_file(
     server: NatsServer, realm: str, node: Node, tmp_path: Path, content: bytes
@@ -178,10 +184,11 @@ async def test_messages_come_from_a_file(
         (b'{"room": "a"}\n{"room": "b"\n', "line 2: not JSON: Expecting ',' delimiter"),
         (b'{"room": "a"}\n{"room": "\xe9"}\n', "line 2: not UTF-8: save the file as UTF-8"),
         (b'{"room": "{{nummer}}"}\n{"celsius": {{nummer}}}\n', "line 2: not JSON"),
+        (b'[\n{"room": "a"},\n{"room" "b"}\n]', "line 3: not JSON: Expecting ':' delimiter (column 9)"),
         (b"\n\n", "has no message: write one JSON object a line"),
         (None, "No such file or directory"),
     ],
-    ids=["misspelt", "not JSON", "another encoding", "a misspelt number", "empty", "missing"],
+    ids=["misspelt", "not JSON", "another encoding", "a misspelt number", "a wrong array", "empty", "missing"],
 )
 async def test_a_wrong_file_is_refused_with_the_line(
     server: NatsServer, realm: str, tmp_path: Path, content: bytes | None, told: str
@@ -206,6 +213,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
         (("ear", "Readings"), 1, "Events are heard of examples.climate.v1.Reading: did you mean 'Reading'?"),
         (("ear", "Reading", "--pattern", "durable"), 1, "hears no durable events of type 'Reading'. Events are heard"),
         (("speller", "Reading", "--pattern", "request"), 2, "answers 'Reading' in parts: write --pattern parts"),
+        (("ear", "Reading", "--topic", "garden"), 2, "nobody hears it; the topics of examples.climate.v1.Reading are"),
         (("echo", "Reading", "--topic", "a"), 1, "hears no events of type 'Reading'. No events are heard there"),
         (("echo", "Reading", "--topic", "a", "--pattern", "request"), 2, "--topic is for events: leave it out"),
         (
@@ -309,6 +317,36 @@ async def test_an_agent_that_dies_is_counted_by_the_error(server: NatsServer, re
     assert told["limit"]["who"] == "agents"
 
 
+async def test_events_for_an_agent_that_dies_are_errors(server: NatsServer, realm: str) -> None:
+    words = ("--url", server.url, "--realm", realm, "--json", "--rate", "50", "--duration", "2", "--timeout", "0.2")
+    ear = Ear()
+    async with (
+        Node(server.url, realm=realm, name="hall", agents={"ear": ear}, drain_s=0.1) as node,
+        running("load", *words, "--fail-if", "errors>1%", "ear", "Reading") as process,
+    ):
+        await until(lambda: ear.rooms)
+        process.send_signal(signal.SIGSTOP)  # so that the agent is gone before the end, however slow the machine is
+        await node.stop()
+        ended = await end(process, signal.SIGCONT)
+    [told] = ended.objects
+    assert (ended.status, told["failed"], told["limit"]["who"]) == (1, ["errors>1%"], "agents")
+    assert told["errors"] == {"NotHandled": told["sent"]}
+
+
+@pytest.mark.parametrize("kind", [Echo, Ear])
+async def test_a_search_ends_when_its_agents_are_gone(server: NatsServer, realm: str, kind: type[Echo | Ear]) -> None:
+    words = ("--url", server.url, "--realm", realm, "--rate", "200", "--duration", "1", "--timeout", "1")
+    async with (
+        Node(server.url, realm=realm, agents={"agent": kind()}, drain_s=0.1) as node,
+        running("load", *words, "--find", "p50=9s", "agent", "Reading") as process,
+    ):
+        await line_with(process.stderr, "p50=9s holds")
+        await node.stop()
+        ended = await finish(process)
+    assert ended.status == 1
+    assert "The search has ended because the agents or the broker are gone" in ended.out
+
+
 async def test_a_test_outlasts_a_restart_of_the_broker(tmp_path: Path, realm: str) -> None:
     server = NatsServer(tmp_path).start()
     try:
@@ -346,6 +384,7 @@ async def test_a_broker_that_is_gone_for_good_takes_no_results_along(
     assert ended.status == 130
     assert f"latencies end when {measured}" in ended.out
     assert " NotConnected: " in ended.out
+    assert "closed: closed" not in ended.err
 
 
 # -- what it is held to ------------------------------------------------------------------------------------------------
@@ -361,6 +400,7 @@ async def test_a_condition_sets_the_exit_status(server: NatsServer, realm: str, 
     assert "failed: max>0.001ms: max is " in bad.out
     assert "The schedule was kept" not in bad.out
     assert "Latency over time" in page.read_text()
+    assert "the broker&#x27;s round trip took" in page.read_text(), "the verdict"
     assert page.read_text().count("<polyline") == 4
 
 
@@ -369,6 +409,24 @@ async def test_answers_that_are_all_errors_are_no_success(server: NatsServer, re
     ended = await load(server, realm, "--rate", "20", "--duration", "0.5", "refuser", "TargetRequest")
     assert ended.status == 1
     assert "10 Refused: not today" in ended.out
+
+
+@pytest.mark.usefixtures("node")
+async def test_events_whose_handlers_fail_are_errors(server: NatsServer, realm: str) -> None:
+    words = ("--json", "--rate", "40", "--duration", "1", "--fail-if", "errors>1%")
+    ended = await load(server, realm, *words, "ear", "Reading", '{"room": "{{number%4}}!"}')
+    [told] = ended.objects
+    assert (ended.status, told["answered"], told["errors"]) == (1, 30, {"NotHandled": 10})
+
+
+@pytest.mark.usefixtures("node")
+async def test_answers_that_break_off_have_parts_but_no_latencies(server: NatsServer, realm: str) -> None:
+    ended = await load(server, realm, "--rate", "20", "--duration", "1", "speller", "Reading", '{"room": "abc!"}')
+    lines = ended.out.splitlines()
+    assert lines[1].split()[-6:] == ["-"] * 6
+    assert "parts: 60" in lines
+    [rate] = (line.removeprefix("parts a second: ") for line in lines if line.startswith("parts a second: "))
+    assert 0 < float(rate) < 70
 
 
 @pytest.mark.usefixtures("node")

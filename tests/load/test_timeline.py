@@ -43,3 +43,10 @@ def test_a_queue_that_grows_is_seen_in_the_last_quarter() -> None:
     assert first_s == pytest.approx(0.015, rel=0.05)
     assert last_s == pytest.approx(0.96, rel=0.05)
     assert Timeline().quarters() == (0.0, 0.0)
+
+
+def test_the_last_second_counts_for_as_long_as_it_lasted() -> None:
+    timeline = Timeline()
+    for number in range(150):
+        timeline.add(number / 100, 0.01)
+    assert [moment.answered for moment in timeline.moments(until_s=1.5)] == [100, 100]

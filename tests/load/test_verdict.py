@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load.verdict import GeneratorStrain, Signs, judge
+from agentbus.load.verdict import Backlog, GeneratorStrain, Signs, judge
 
 
 def signs(
@@ -22,6 +22,7 @@ def signs(
     dropped: int = 0,
     unanswered: int = 0,
     quarters_s: tuple[float, float] = (0.01, 0.011),
+    events: Backlog | None = None,
     **failures: int,
 ) -> Signs:
     generator = GeneratorStrain(
@@ -40,6 +41,7 @@ def signs(
         dropped=dropped,
         open=unanswered,
         quarters_s=quarters_s,
+        events=events,
     )
 
 
@@ -61,6 +63,12 @@ def signs(
         pytest.param(signs(send_lag_s=0.011, latency_s=0.03), "nothing", id="a little late"),
         pytest.param(signs(send_lag_s=2.0, waited_s=6.0, latency_s=1.0), "agents", id="all sent, but late by waiting"),
         pytest.param(signs(Busy=3), "agents", id="refused by full mailboxes"),
+        pytest.param(signs(DeadlineExceeded=1), "nothing", id="a request was lost with its node"),
+        pytest.param(signs(DeadlineExceeded=50), "agents", id="many got no answer in time"),
+        pytest.param(signs(events=Backlog(2, 0.02)), "nothing", id="the last events are under way"),
+        pytest.param(signs(events=Backlog(500, 10.0), broker_s=0.012), "agents", id="half of the events wait"),
+        pytest.param(signs(events=Backlog(20, 0.2), limit_s=0.05), "agents", id="further behind than the limit"),
+        pytest.param(signs(events=Backlog(gone=True)), "agents", id="gone before the end of the events"),
         pytest.param(signs(dropped=3), "agents", id="events dropped by full mailboxes"),
         pytest.param(signs(NoResponders=3, send_lag_s=0.1), "agents", id="away, whatever else there was"),
         pytest.param(signs(Refused=3), "nothing", id="an answer that is an error is no limit"),
@@ -86,6 +94,8 @@ def test_the_limit_of_agents_elsewhere(given: Signs, who: str) -> None:
     ("given", "told"),
     [
         (signs(), "The schedule was kept: the latencies are those of the agents"),
+        (signs(events=Backlog()), "The schedule was kept: the latencies are those of the broker"),
+        (signs(DeadlineExceeded=1), "The schedule was kept, but 1 of the requests got no answer in time"),
         (signs(unanswered=20), "The schedule was kept"),
         (signs(unanswered=480), "Too early to say: 480 messages had no answer yet"),
         (signs(send_lag_s=0.02, late_s=0.001), "All was sent, but some of it late"),
@@ -99,7 +109,7 @@ def test_the_limit_of_agents_elsewhere(given: Signs, who: str) -> None:
             "The generator was the limit: start the command several times",
         ),
     ],
-    ids=["in time", "few open", "many open", "some late", "much too late", "less sent", "full"],
+    ids=["in time", "events", "one lost", "few open", "many open", "some late", "much too late", "less sent", "full"],
 )
 def test_a_generator_that_sent_all_was_no_limit_but_late(given: Signs, told: str) -> None:
     assert judge(given).text.startswith(told)

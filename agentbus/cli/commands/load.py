@@ -55,7 +55,8 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait for an answer, or for each part of one (default: {TIMEOUT_S:g})",
+        help="seconds to wait for an answer, for each part of one, for the stream to store an event, and for agents "
+        f"to handle the next event (default: {TIMEOUT_S:g})",
     )
     parser.add_argument(
         "--find",
