@@ -182,21 +182,29 @@ async def test_many_jobs_at_once(url: str) -> None:
         assert buyer.statistics().open_calls == 0
 
 
-async def test_a_behavior_delegates_within_its_own_deadline_and_not_to_itself(url: str) -> None:
-    class Office(Courier):
-        @rpc(TargetRequest, TargetReply)
-        async def tell(self, request: TargetRequest, ctx: Context) -> TargetReply:
-            receipt = await ctx.delegate(Delivery(number=3), Receipt)
-            assert ctx.deadline_s is not None
-            return TargetReply(celsius=float(receipt.number + len(receipt.courier)))
+class Office(Courier):
+    @rpc(TargetRequest, TargetReply)
+    async def tell(self, request: TargetRequest, ctx: Context) -> TargetReply:
+        receipt = await ctx.delegate(Delivery(number=3), Receipt)
+        assert ctx.deadline_s is not None
+        return TargetReply(celsius=float(receipt.number + len(receipt.courier)))
 
-    async with town(url, office=Office(0.0), near=Courier(2.0)) as (buyer, there):
+
+async def test_a_behavior_does_not_delegate_to_itself(url: str) -> None:
+    async with town(url, office=Office(0.0), near=Courier(2.0)) as (buyer, _there):
         assert (await buyer.request(TargetRequest(), TargetReply, to="office")).celsius == 3 + len("near")
-    async with town(url, office=Office(0.0), sleeper=Sleeps(2.0)) as (buyer, there):
+
+
+def test_a_behavior_delegates_within_its_own_deadline() -> None:
+    async def scenario(sim: Simulation) -> None:
+        notes: dict[str, Any] = {}
+        await sim.node("town", agents={"office": Office(0.0), "sleeper": Sleeps(2.0, notes)})
+        buyer = await sim.node("buyer")
         with pytest.raises(DeadlineExceeded):
             await buyer.request(TargetRequest(), TargetReply, to="office", timeout_s=0.2)
-        await until(lambda: there.cells["sleeper"].agent.notes)  # type: ignore[attr-defined]
-        assert there.cells["sleeper"].agent.notes["began"] <= 0.2  # type: ignore[attr-defined]
+        assert notes["began"] <= 0.2
+
+    Simulation(seed=1).run(scenario)
 
 
 async def test_a_policy_answers_requests_by_name_without_a_bid(url: str) -> None:
@@ -340,11 +348,15 @@ async def test_when_all_fail_each_ones_reason_is_told(url: str) -> None:
         assert list(failure.value.failures) == ["one", "two"]
 
 
-async def test_when_the_winner_sleeps_and_nobody_else_is_there_the_deadline_ends_it(url: str) -> None:
-    async with town(url, sleeps=Sleeps(1.0)) as (buyer, _there):
+def test_when_the_winner_sleeps_and_nobody_else_is_there_the_deadline_ends_it() -> None:
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("town", agents={"sleeps": Sleeps(1.0)})
+        buyer = await sim.node("buyer")
         with pytest.raises(DeadlineExceeded, match="'sleeps' had the job"):
             await buyer.delegate(Delivery(), Receipt, deadline_s=0.3, bid_window_s=0.1)
         assert buyer.statistics().open_calls == 0
+
+    Simulation(seed=1).run(scenario)
 
 
 async def test_a_full_mailbox_is_a_failure_like_others() -> None:
