@@ -164,7 +164,8 @@ class Command:
         finally:  # also if nobody reads the results
             if self._arguments.plot and found is not None:
                 self._write(report.page(found, lines if finding is not None else [found.limit.text, *lines]))
-        nothing = found is None or not found.succeeded or (finding is not None and (finding.gone or not finding.held))
+        unfinished = finding is not None and (finding.held is None or bool(finding.obstacle))
+        nothing = found is None or not found.succeeded or unfinished
         self.status = INTERRUPTED if self._stop.is_set() else int(bool(true) or nothing)
 
     def _show(self, found: Found | None, lines: list[str], *, judged: bool) -> None:
@@ -186,7 +187,7 @@ class Command:
             told["found"] = {
                 "limit": finding.limit.text,
                 "rate": round(finding.rate, 3),
-                "gone": finding.gone,
+                "obstacle": finding.obstacle,
                 "broken_at": broke.asked if broke is not None else None,
                 "limited_by": broke.limit.who if broke is not None else None,
                 "text": broke.limit.text if broke is not None else "",

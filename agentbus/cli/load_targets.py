@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from argparse import Namespace
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -34,7 +34,7 @@ from .arguments import read_json
 from .describing import described_by, learn_signed
 from .failures import UsageError
 from .known_types import KnownTypes, only
-from .load_ears import Ear, heard_types, read_ears, read_heard
+from .load_ears import Ear, Statistics, heard_types, read_ears
 from .load_messages import Numbered, Text
 from .services import Service, read_services
 
@@ -86,21 +86,19 @@ class Finder:
         """The nodes that are there, by their epoch: the last word of an agent's id. None if the broker is away."""
         found: dict[int, str] = {}
         with suppress(AgentBusError):
-            for service in await self._services("INFO"):
+            for service in await self._services():
                 with suppress(ValueError):
                     found[int(service.id.rpartition("-")[2], 16)] = service.node
         return found
 
-    async def _services(self, verb: str) -> list[Service]:
-        answers = await self._told(verb)
-        services = read_services(answers, ()) if verb == "INFO" else read_services((), answers)
-        return [service for service in services if service.realm in ("", self._arguments.realm)]
+    async def _services(self) -> list[Service]:
+        answers: list[bytes] = []
+        with suppress(Unauthorized):  # who may not ask may still send
+            answers = await self._link.collect(self._subject("INFO"), timeout_s=DISCOVERY_S)
+        return [service for service in read_services(answers, ()) if service.realm in ("", self._arguments.realm)]
 
-    async def _told(self, verb: str) -> list[bytes]:
-        subject = f"$SRV.{verb}.{self._agent}" if self._agent else f"$SRV.{verb}"
-        with suppress(Unauthorized):  # who may not ask for statistics may still send
-            return await self._link.collect(subject, timeout_s=DISCOVERY_S)
-        return []
+    def _subject(self, verb: str) -> str:
+        return f"$SRV.{verb}.{self._agent}" if self._agent else f"$SRV.{verb}"
 
     # -- requests --------------------------------------------------------------------------------------------------
 
@@ -143,7 +141,7 @@ class Finder:
 
     async def _ears(self) -> list[Ear]:
         """The behaviors that hear events."""
-        return read_ears(await self._services("INFO"))
+        return read_ears(await self._services())
 
     def _wanted(self, ears: Sequence[Ear]) -> list[Ear]:
         """Those that hear the type, by the pattern."""
@@ -161,9 +159,9 @@ class Finder:
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
             raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(there, self._kind)}")
         topic = self._arguments.topic
-        ear = next((each for each in ears if topic is None or each.hears(topic)), None)
+        ear = next((each for each in ears if topic is None or each.hears(topic, each.node)), None)
         if ear is None:
-            heard = ", ".join(sorted({each.topic or "none" for each in ears}))
+            heard = ", ".join(sorted({each.topic_on(each.node) or "none" for each in ears}))
             raise UsageError(f"--topic {topic!r}: nobody hears it; the topics of {ears[0].type} are {heard}")
         if self._known.get(ear.type) is None:
             await self._learn(ear)
@@ -174,17 +172,12 @@ class Finder:
         if topic is None:
             if not by_name and {"*", ">"} & set((ear.topic or "").split(".")):
                 raise UsageError(f"{ear.agent!r} hears topics {ear.topic}: say which by --topic")
-            topic = ear.topic or ""
-        # Only behaviors that get the same events can be counted together.
-        alike = [each for each in ears if each.durable == ear.durable]
-        look = self._look(
-            alike if by_name else [each for each in alike if each.shared == ear.shared and each.hears(topic)]
+            topic = ear.topic_on(ear.node)
+        look = self._look([each for each in ears if each.durable == ear.durable], None if by_name else topic)
+        given = (self._node, messages, topic, look, self._arguments.timeout)
+        return (
+            partial(DurableEvents, *given) if ear.durable else partial(Events, *given, self._agent if by_name else "")
         )
-        given, timeout_s = (self._node, messages, topic, look), self._arguments.timeout
-        if ear.durable:
-            return partial(DurableEvents, *given, shared=True, timeout_s=timeout_s)
-        to = self._agent if by_name else ""
-        return partial(Events, *given, shared=ear.shared or by_name, agent=to, timeout_s=timeout_s)
 
     async def _learn(self, ear: Ear) -> None:
         if self._arguments.identity is not None:
@@ -193,16 +186,17 @@ class Finder:
         files = await described_by(self._link, self._arguments.realm, ear.agent)
         self._known.add_set(files.SerializeToString(), f"what agent {ear.agent!r} describes")
 
-    def _look(self, ears: Sequence[Ear]) -> Look:
+    def _look(self, ears: Sequence[Ear], topic: str | None) -> Look:
         """Asks what those behaviors have done so far. Nobody tells if the broker is away."""
-        wanted = {(ear.agent, ear.behavior) for ear in ears}
 
-        async def look() -> list[Heard]:
+        async def ask(awaited: Collection[str]) -> list[Heard]:
+            statistics = Statistics(ears, self._arguments.realm, topic, awaited)
+            timeout_s = max(DISCOVERY_S, self._arguments.timeout if awaited else 0.0)
             with suppress(AgentBusError):
-                return [heard for body in await self._told("STATS") for heard in read_heard(body, wanted)]
-            return []
+                await self._link.collect(self._subject("STATS"), timeout_s=timeout_s, census=statistics)
+            return statistics.heard
 
-        return Look(look)
+        return Look(ask)
 
 
 async def _tried(make: Make) -> Make:

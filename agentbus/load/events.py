@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from google.protobuf.message import Message
 
@@ -27,16 +27,27 @@ CONFIRM_S = 10.0
 class Look:
     """Asks the agents for their statistics, in all tests of one command.
 
+    Args:
+        ask: asks once. It waits longer for the behaviors that it is given, by `Heard.node`: a busy node answers late.
+
     Attributes:
         last: the last statistics that were not empty.
     """
 
-    def __init__(self, ask: Callable[[], Awaitable[Sequence[Heard]]]) -> None:
+    def __init__(self, ask: Callable[[Collection[str]], Awaitable[Sequence[Heard]]]) -> None:
         self._ask = ask
         self.last: Sequence[Heard] = ()
 
-    async def __call__(self) -> Sequence[Heard]:
-        told = await self._ask()
+    async def now(self, stop: asyncio.Event | None = None) -> Sequence[Heard]:
+        """Waits for those that have answered last time, until `stop` is set."""
+        asking = asyncio.ensure_future(self._ask([heard.node for heard in self.last]))
+        stopping = asyncio.ensure_future((stop or asyncio.Event()).wait())
+        try:
+            done, _ = await asyncio.wait((asking, stopping), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            asking.cancel()
+            stopping.cancel()
+        told = asking.result() if asking in done else await self._ask(())
         self.last = told or self.last
         return told
 
@@ -48,28 +59,17 @@ class _Events(Target[Message]):
         node, messages: see `Target`.
         topic: of the events.
         look: asks those who hear them.
-        shared: whether each event is handled once, by one of the nodes; else by each.
         timeout_s: the longest wait for the stream, and for the agents to handle another event.
     """
 
     answered = False
 
-    def __init__(
-        self,
-        node: Node,
-        messages: Messages[Message],
-        topic: str,
-        look: Look,
-        *,
-        shared: bool,
-        timeout_s: float = TIMEOUT_S,
-    ) -> None:
+    def __init__(self, node: Node, messages: Messages[Message], topic: str, look: Look, timeout_s: float) -> None:
         super().__init__(node, messages)
         self._topic = topic
         self._look = look
-        self._shared = shared
         self._timeout_s = timeout_s
-        self._hearers = Hearers((), shared=shared)
+        self._hearers = Hearers(())
         self._generator: Generator | None = None
 
     @abstractmethod
@@ -77,29 +77,32 @@ class _Events(Target[Message]):
 
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
-        before = await self._look() or self._look.last  # agents that have gone since the last test are missed
-        self._hearers = Hearers(before, shared=self._shared)
+        self._hearers = Hearers(await self._look.now() or self._look.last)  # they may have gone since the last test
 
     async def end(self, stop: asyncio.Event) -> None:
         """Waits until the agents have handled what they were sent, or have handled nothing for `timeout_s`."""
         assert self._generator is not None
         hearers, sent = self._hearers, self._generator.answered
-        since_s = moved_s = time.monotonic()
-        hearers.look(await self._look())
-        waiting = self.waiting = 0 if hearers.silent else hearers.waiting(sent)
-        self.behind_s = hearers.behind_s(sent, since_s - self._generator.start_s) if waiting else 0.0
-        while (left := hearers.waiting(sent)) and not stop.is_set():
-            now = time.monotonic()
-            if left != waiting:
-                waiting, moved_s = left, now
-            if now - moved_s >= self._timeout_s or now - since_s >= CATCH_UP_S:
+        since_s = time.monotonic()
+        hearers.look(await self._look.now(stop))
+        if not hearers.silent:
+            self.waiting, self.behind_s = (
+                hearers.waiting(sent),
+                hearers.behind_s(sent, since_s - self._generator.start_s),
+            )
+        moved_s = since_s if hearers.silent else time.monotonic()
+        while hearers.open(sent) and not stop.is_set():
+            if time.monotonic() >= min(moved_s + self._timeout_s, since_s + CATCH_UP_S):
                 break
             await asyncio.sleep(LOOK_S)
-            hearers.look(await self._look())
-        goes_on = stop.is_set() or time.monotonic() - moved_s < self._timeout_s
-        self.unhandled = hearers.unhandled(sent) - (left if goes_on else 0)
-        self.gone = hearers.silent if left and not goes_on else []
-        known = (heard for heard in hearers.done.values() if heard.over or heard.node not in hearers.silent)
+            if hearers.look(await self._look.now(stop)):
+                moved_s = time.monotonic()
+        left = hearers.open(sent)
+        self.unhandled = hearers.unhandled(sent) - (left if stop.is_set() else 0)
+        if left and not stop.is_set():
+            self.gone = hearers.silent
+            self.swamped = not self.gone and time.monotonic() < moved_s + self._timeout_s
+        known = (heard for heard in hearers.done.values() if heard.tried or heard.node not in hearers.silent)
         self.nodes = {heard.node: heard.handled for heard in known}
         self.troubled = {node: heard.failed for node, heard in hearers.done.items() if heard.failed}
         self.dropped = sum(heard.dropped for heard in hearers.done.values())
@@ -120,17 +123,9 @@ class Events(_Events):
     inline = True
 
     def __init__(
-        self,
-        node: Node,
-        messages: Messages[Message],
-        topic: str,
-        look: Look,
-        *,
-        shared: bool,
-        agent: str = "",
-        timeout_s: float = TIMEOUT_S,
+        self, node: Node, messages: Messages[Message], topic: str, look: Look, timeout_s: float, agent: str = ""
     ) -> None:
-        super().__init__(node, messages, topic, look, shared=shared, timeout_s=timeout_s)
+        super().__init__(node, messages, topic, look, timeout_s)
         self._agent = agent
         self._sent: list[Sending] = []
         self._news = asyncio.Event()

@@ -24,8 +24,8 @@ GUESS_S = 1.0
 GUESS_WIDTH = 16
 SHARE = 0.75
 """The first rate, as a share of that."""
-FIRST_OF_EVENTS = 1000.0
-"""The first rate of live events: nothing holds back who sends them as fast as possible."""
+GUESSES_OF_EVENTS = (10.0, 100.0, 1000.0)
+"""Rates of events that are tried until the agents fall behind. At full speed, nothing would hold the sender back."""
 LOWEST = 1 / 50
 """The lowest rate that is tried, as a share of the first."""
 SPOILED = 10
@@ -38,6 +38,8 @@ GONE = LINK | {"NoResponders"}
 """Errors where the agents or the broker are not there."""
 BUSY = REFUSALS | GONE
 """Errors of agents that are not back yet."""
+AWAY = "the agents or the broker are gone"
+SWAMPED = "the agents still work at the events of the last test (begin with a lower --rate when they are done)"
 QUICK = 3
 """So many answers in time, one after another, show that no other message waits."""
 
@@ -55,7 +57,7 @@ class Finding:
         guess: the test from which the search had its first rate; or the first one, if that was ended before its time.
         spoiled: how many tests were repeated because the generator was held up.
         interrupted: whether it was ended before its time.
-        gone: whether it has ended because the agents or the broker were not there any more.
+        obstacle: why it could not go on; empty if it could.
     """
 
     limit: Condition
@@ -66,7 +68,7 @@ class Finding:
     alone_s: float = 0.0
     guess: Found | None = None
     interrupted: bool = False
-    gone: bool = False
+    obstacle: str = ""
 
     @property
     def rate(self) -> float:
@@ -120,7 +122,7 @@ class Finder:
         if first is None:
             first = await self._guess(finding)
         search = Search(first, first * LOWEST) if first else None
-        while search and search.rate is not None and not (finding.alone_s or finding.gone or self._stop.is_set()):
+        while search and search.rate is not None and not (finding.alone_s or finding.obstacle or self._stop.is_set()):
             rate = search.rate
             found = await self._step(rate)
             if found.interrupted:
@@ -132,14 +134,14 @@ class Finder:
                 finding.held, finding.failures = found, search.failures
             elif found.spoiled and finding.spoiled < SPOILED:
                 finding.spoiled += 1
-                finding.gone = not await self._settle(found)
+                finding.obstacle = await self._settle(found)
                 continue
             search.tell(held)
             if not held:
                 if search.broke in (rate, inf):
                     finding.broke = found
-                finding.gone = not await self._settle(found)
-                if first == rate == search.broke and not finding.gone:
+                finding.obstacle = await self._settle(found)
+                if first == rate == search.broke and not finding.obstacle:
                     finding.alone_s = await self._alone_s()
         finding.interrupted = self._stop.is_set()
         return finding
@@ -152,13 +154,26 @@ class Finder:
     async def _guess(self, finding: Finding) -> float:
         """The first rate; 0 if nothing is answered."""
         target = self._make()
-        if target.inline:
-            return FIRST_OF_EVENTS
+        if not target.answered:
+            return await self._guess_events(finding)
         width = min(GUESS_WIDTH, self._plan.in_flight)
         plan = replace(self._plan, rate=None, duration_s=GUESS_S, in_flight=width)
         self._begin(plan)
         finding.guess = await trial(target, plan, self._names, self._stop, self._progress)
         return SHARE * finding.guess.rate
+
+    async def _guess_events(self, finding: Finding) -> float:
+        """The same for events. The rates rise in steps, so that no test leaves the agents a long backlog."""
+        for rate in GUESSES_OF_EVENTS:
+            plan = replace(self._plan, rate=steady(rate, GUESS_S), duration_s=GUESS_S)
+            self._begin(plan)
+            found = finding.guess = await trial(self._make(), plan, self._names, self._stop, self._progress)
+            finding.obstacle = await self._settle(found)
+            if finding.obstacle or found.interrupted or not found.succeeded:
+                return 0.0
+            if found.target.behind_s > GUESS_S:
+                return SHARE * found.succeeded / (GUESS_S + found.target.behind_s)
+        return GUESSES_OF_EVENTS[-1]
 
     async def _step(self, rate: float) -> Found:
         percentile = self._limit.percentile
@@ -175,14 +190,16 @@ class Finder:
         self._begin(plan)
         return await trial(self._make(), plan, self._names, self._stop, self._progress)
 
-    async def _settle(self, found: Found) -> bool:
+    async def _settle(self, found: Found) -> str:
         """Waits until agents are quick again, so that the next test begins with an empty backlog. What was answered
-        does not wait any more, but agents may still work at what was given up. Returns False if they are gone."""
+        does not wait any more, but agents may still work at what was given up. Returns the obstacle, if any."""
         after = found.generator
         if not found.target.answered:  # the test has waited for them
-            return not found.target.gone and (bool(after.answered) or not GONE & after.failures.keys())
+            if found.target.gone or (not after.answered and GONE & after.failures.keys()):
+                return AWAY
+            return SWAMPED if found.target.swamped else ""
         if not (after.failures or after.open):
-            return True
+            return ""
         quick_s = max(self._limit.value, 3 * after.since_sent.at(0.0))
         target, quick = self._make(), 0
         began_s = there_s = time.monotonic()
@@ -191,12 +208,12 @@ class Finder:
             if error not in GONE:
                 there_s = time.monotonic()
             elif time.monotonic() - there_s >= min(self._plan.timeout_s, SETTLE_S / 2):
-                return False
+                return AWAY
             away = error in BUSY  # another error is an answer as any
             quick = quick + 1 if took_s <= quick_s and not away else 0
             if away:
                 await asyncio.sleep(0.1)
-        return True
+        return ""
 
     async def _alone_s(self) -> float:
         """How long a message takes that waits for no other: the shortest of some. 0 if that is within the limit, or

@@ -59,7 +59,11 @@ class Found:
         found = {kind: (count, one.said[kind]) for kind, count in one.failures.items()}
         if target.unhandled:
             why = "their handlers have failed, full mailboxes have dropped them, or they have not arrived"
-            found[NOT_HANDLED] = target.unhandled, f"no statistics of {'; '.join(target.gone)}" if target.gone else why
+            if target.gone:
+                why = f"no statistics of {'; '.join(target.gone)}"
+            elif target.swamped:
+                why = "the agents were still at work when the test waited no more"
+            found[NOT_HANDLED] = target.unhandled, why
         return dict(sorted(found.items(), key=lambda item: -item[1][0]))
 
     @property

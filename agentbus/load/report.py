@@ -89,9 +89,9 @@ def told(finding: Finding) -> list[str]:
     elif finding.alone_s:
         takes = "fails" if finding.alone_s == inf else f"takes {finding.alone_s * 1e3:,.1f} ms or more"
         lines.append(f"{limit.text} holds at no rate: a message {takes} even if it is the only one under way")
-    elif broke is not None and not (finding.interrupted or finding.gone):
+    elif broke is not None and not (finding.interrupted or finding.obstacle):
         lines.append(f"{limit.text} holds at no rate")
-    elif not (finding.interrupted or finding.gone):
+    elif not (finding.interrupted or finding.obstacle):
         lines.append(f"{limit.text}: there is no rate to find, because nothing was answered without an error")
     if broke is not None:
         short = f", and only {broke.generator.sent:,} of {broke.generator.due:,} were sent" if broke.short else ""
@@ -103,8 +103,8 @@ def told(finding: Finding) -> list[str]:
     more = "the agents may take more" if held is not None else "no rate had been found to hold yet"
     if finding.interrupted:
         lines.append(f"The search was ended before its time: {more}.")
-    elif finding.gone:
-        lines.append(f"The search has ended because the agents or the broker are gone: {more}.")
+    elif finding.obstacle:
+        lines.append(f"The search has ended because {finding.obstacle}: {more}.")
     return lines
 
 

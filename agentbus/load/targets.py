@@ -50,6 +50,7 @@ class Target(ABC, Generic[M]):
             agents need for them.
         unhandled: events that the broker has got, and that no handler has brought to a good end.
         gone: the behaviors that told nothing at the end, while events were missing.
+        swamped: whether the agents were still at work when the test waited for them no more.
         dropped: messages that full mailboxes gave up.
     """
 
@@ -67,6 +68,7 @@ class Target(ABC, Generic[M]):
         self.behind_s = 0.0
         self.waiting = self.unhandled = self.dropped = 0
         self.gone: list[str] = []
+        self.swamped = False
 
     @abstractmethod
     async def act(self, sending: Sending) -> float | None:

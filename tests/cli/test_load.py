@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from agentbus import Agent, Context, Node, Refused, on, rpc
+from agentbus import Agent, Backoff, Context, Node, Refused, on, rpc
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.commands import Ended, agentbus, end, finish, line_with, running
 from tests.nats_server import NatsServer
@@ -65,6 +65,25 @@ class Clerk(Agent):
     @on(Reading, topic="house.kitchen", durable="clerk")
     async def keep(self, reading: Reading, ctx: Context) -> None:
         self.rooms.append(reading.room)
+
+
+class Fickle(Agent):
+    """Hears durable events twice: one behavior fails at each first attempt, the other at every second room."""
+
+    @on(Reading, durable="again", backoff=Backoff(first_s=1.0))
+    async def again(self, reading: Reading, ctx: Context) -> None:
+        if ctx.delivery.attempt == 1:
+            raise Refused("not yet")
+
+    @on(Reading, durable="picky", max_deliver=1)
+    async def picky(self, reading: Reading, ctx: Context) -> None:
+        if reading.room == "1":
+            raise Refused("not this one")
+
+
+class Local(Agent):
+    @on(Reading, topic="to.{node}")
+    async def hear(self, reading: Reading, ctx: Context) -> None: ...
 
 
 @pytest.fixture
@@ -306,9 +325,12 @@ async def test_ctrl_c_in_the_first_test_of_a_search_leaves_no_rate(server: NatsS
 
 async def test_an_agent_that_dies_is_counted_by_the_error(server: NatsServer, realm: str) -> None:
     words = ("--url", server.url, "--realm", realm, "--json", *FOREVER, "echo", "Reading")
-    async with running("load", *words) as process:
-        async with Node(server.url, realm=realm, agents={"echo": Echo()}, drain_s=0.1):
-            await line_with(process.stderr, "failed 0/s")
+    async with (
+        Node(server.url, realm=realm, agents={"echo": Echo()}, drain_s=0.1) as node,
+        running("load", *words) as process,
+    ):
+        await line_with(process.stderr, "failed 0/s")
+        await node.stop()
         await line_with(process.stderr, "succeeded 0/s")
         ended = await end(process, signal.SIGINT)
     [told] = ended.objects
@@ -417,6 +439,26 @@ async def test_events_whose_handlers_fail_are_errors(server: NatsServer, realm: 
     ended = await load(server, realm, *words, "ear", "Reading", '{"room": "{{number%4}}!"}')
     [told] = ended.objects
     assert (ended.status, told["answered"], told["errors"]) == (1, 30, {"NotHandled": 10})
+
+
+async def test_a_durable_event_succeeds_when_each_consumer_has_handled_it(tmp_path: Path, realm: str) -> None:
+    server = NatsServer(tmp_path).start()
+    try:
+        async with Node(server.url, realm=realm, agents=[Fickle()]):
+            told = await found(server, realm, "fickle", "Reading", '{"room": "{{number%4}}"}', "--timeout", "60")
+    finally:
+        server.stop(kill=True)
+    assert (told["answered"], told["errors"]) == (30, {"NotHandled": 10})
+
+
+async def test_agents_that_do_not_get_the_events_are_not_counted(server: NatsServer, realm: str) -> None:
+    async with (
+        Node(server.url, realm=realm, name="hall", agents=[Local()]),
+        Node(server.url, realm=realm, name="annex", agents=[Local()]),
+        Node(server.url, realm=f"{realm}-other", name="hall", agents=[Local()]),
+    ):
+        told = await found(server, realm, "local", "Reading", "--topic", "to.hall")
+    assert (told["errors"], told["nodes"]) == ({}, {"hall, local.hear": {"answered": 40, "errors": 0}})
 
 
 @pytest.mark.usefixtures("node")

@@ -202,7 +202,9 @@ async def test_answers_arrive_in_order_when_the_old_link_ends(
     if end == "close":
         await answerer.close(timeout_s=60.0)
     else:
-        renewing = asyncio.create_task(answerer.renew() if end == "the next renewal" else answerer.flush())
+        renewing = asyncio.create_task(
+            (answerer.renew if end == "the next renewal" else answerer.flush)(timeout_s=60.0)
+        )
         for _ in range(200):
             answer(1)
             await asyncio.sleep(0)
