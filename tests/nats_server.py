@@ -80,8 +80,8 @@ class NatsServer:
         if process is None:
             return
         with contextlib.suppress(ProcessLookupError):
-            process.send_signal(signal.SIGCONT)
             process.send_signal(signal.SIGKILL if kill else signal.SIGTERM)
+            process.send_signal(signal.SIGCONT)  # afterwards: a paused server must read nothing before its end
         try:
             process.wait(START_S)
         except subprocess.TimeoutExpired:
