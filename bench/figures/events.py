@@ -43,8 +43,7 @@ FIGURE = Figure(
             unit="events/s",
             ours="agentbus",
             theirs="nats-py",
-            bar=2.0,
-            hoped=3.5,
+            bar=3.5,
         ),
         Comparison(
             title="events delivered, each message made anew",

@@ -34,7 +34,7 @@ FIGURE = Figure(
             ours="agentbus",
             theirs="nats-py",
             better="less",
-            bar=6.0,
+            bar=4.0,
             hoped=2.0,
         ),
         Comparison(
@@ -43,8 +43,7 @@ FIGURE = Figure(
             unit="KiB",
             ours="agentbus",
             better="less",
-            bar=16.0,
-            hoped=8.0,
+            bar=6.0,
         ),
         Comparison(
             title="memory an agent to a raw subscription",
