@@ -96,6 +96,15 @@ async def test_what_an_agents_identity_may_not_ask_is_told(world: World, tmp_pat
             assert "that of an operator does" in ended.err
 
 
+async def test_an_observer_is_told_which_role_may_ask(world: World, tmp_path: Path) -> None:
+    eye = kept(world, tmp_path, "eye", "observer")
+    async with world.node("hall", {"greeter": Greeter()}):
+        ended = await agentbus("load", "--identity", eye, "greeter", "Unknown", "--duration", "1")
+    assert ended.status == 1
+    assert "DescribeTypes" in ended.err
+    assert "that of an operator does" in ended.err
+
+
 async def test_a_job_is_asked_for_with_what_the_hint_says(world: World, desk: str) -> None:
     async with world.node("n1", {"anna": Courier()}):
         async with world.node("buyer") as buyer:
