@@ -88,7 +88,7 @@ __all__ = [
     "second_price",
 ]
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 if not TYPE_CHECKING:  # a checker that saw these would believe that every name exists
     import sys
