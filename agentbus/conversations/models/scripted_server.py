@@ -4,7 +4,7 @@
         yield "Hello"
         yield Fault()  # breaks off in the middle of a token
 
-    async with ScriptedServer(script) as server:
+    async with ScriptedServer(script, strict=True) as server:
         model = Model("any", url=server.url)
 
 From the shell: ``python -m agentbus.conversations.models.scripted_server --port 0``. It prints its URL, and repeats
@@ -23,11 +23,12 @@ from contextlib import aclosing, suppress
 from http.client import responses
 from typing import Self
 
+from ._validation import refusal
 from .calling import Function, check, results
 from .form import Form
-from .scripting import Fault, Parrot, Scripted
+from .scripting import Chunk, Fault, Parrot, Scripted
 
-__all__ = ["Fault", "Parrot", "ScriptedServer"]
+__all__ = ["Chunk", "Fault", "Parrot", "ScriptedServer"]
 
 MOST = 64 << 20
 """Bytes of a request."""
@@ -39,24 +40,41 @@ class ScriptedServer:
 
     Args:
         script: answers as a function that is a model does (`agentbus.conversations.models.calling`). It may yield a
-            `Fault`, too. By default a `Parrot`.
+            `Fault` or a `Chunk`, too. By default a `Parrot`.
         port: 0 for any that is free.
         pause_s: seconds before each word.
+        strict: refuse, with status 400, the histories that real servers refuse. A system message must come first, user
+            and assistant must alternate, and no message may be empty. Each tool call needs its own id, a JSON object
+            as arguments, and one result. The last message must be a question or a result.
+        context: refuse messages of more tokens than this with ``context_length_exceeded``. Each word counts as a
+            token. 0 means no limit.
 
     Attributes:
         url: for `Model`, once it has started.
         requests: the last 1,000, as they came.
+        refused: why `strict` refused a request, for the last 1,000 refusals.
         left: how many clients have left before the end of their answer.
     """
 
-    def __init__(self, script: Function | None = None, *, port: int = 0, pause_s: float = 0.0) -> None:
+    def __init__(
+        self,
+        script: Function | None = None,
+        *,
+        port: int = 0,
+        pause_s: float = 0.0,
+        strict: bool = False,
+        context: int = 0,
+    ) -> None:
         self._script = script or Parrot()
         check(self._script)
         self._port = port
         self._pause_s = pause_s
+        self._strict = strict
+        self._context = context
         self._connections: set[asyncio.Task[None] | None] = set()
         self.url = ""
         self.requests: deque[Form] = deque(maxlen=KEPT)
+        self.refused: deque[str] = deque(maxlen=KEPT)
         self.left = 0
 
     async def __aenter__(self) -> Self:
@@ -99,19 +117,36 @@ class ScriptedServer:
         try:
             request: Form = json.loads(body)
             messages, tools = list[Form](request["messages"]), list[Form](request.get("tools") or [])
-        except (ValueError, TypeError, KeyError, AttributeError) as error:
+            answer = Scripted(str(request.get("model")), messages)
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             _send(writer, 400, _error(f"no chat completion is asked for: {type(error).__name__}: {error}"))
             return
         self.requests.append(request)
+        if error_body := self._refuse(messages, answer.asked):
+            _send(writer, 400, error_body)
+            return
         stream = _Stream(writer) if request.get("stream") else None
         try:
-            await self._play(Scripted(str(request.get("model")), messages), stream, writer, (messages, tools))
+            await self._play(answer, stream, writer, (messages, tools))
         except ConnectionError:
             raise
         except Exception as error:  # of the script
             if stream is None or not stream.begun:
                 text = _error(f"the script failed: {type(error).__name__}: {error}")
                 _send(writer, 500, text, {"X-Should-Retry": "false"})
+
+    def _refuse(self, messages: Sequence[Form], tokens: int) -> str:
+        """The body of the error with which these messages are refused, or an empty string."""
+        if self._strict and (reason := refusal(messages)):
+            self.refused.append(reason)
+            return _error(reason, type="invalid_request_error")
+        if 0 < self._context < tokens:
+            text = (
+                f"This model's maximum context length is {self._context} tokens. "
+                f"However, your messages resulted in {tokens} tokens."
+            )
+            return _error(text, type="invalid_request_error", code="context_length_exceeded")
+        return ""
 
     async def _play(
         self, answer: Scripted, stream: _Stream | None, writer: asyncio.StreamWriter, asked: Sequence[list[Form]]
@@ -199,12 +234,12 @@ def _chunk(text: str) -> bytes:
     return b"%x\r\n%s\r\n" % (len(data), data)
 
 
-def _error(text: str) -> str:
-    return json.dumps({"error": {"message": text, "type": "scripted"}})
+def _error(text: str, **fields: str) -> str:
+    return json.dumps({"error": {"message": text, "type": "scripted", **fields}})
 
 
-async def _serve(port: int, pause_s: float) -> None:
-    async with ScriptedServer(port=port, pause_s=pause_s) as server:
+async def _serve(port: int, pause_s: float, strict: bool) -> None:
+    async with ScriptedServer(port=port, pause_s=pause_s, strict=strict) as server:
         sys.stdout.write(f"{server.url}\n")
         sys.stdout.flush()
         await asyncio.Event().wait()
@@ -219,10 +254,11 @@ def main(arguments: Sequence[str] | None = None) -> None:
     )
     parser.add_argument("--port", type=int, default=0, help="0 for any that is free")
     parser.add_argument("--pause", type=float, default=0.02, metavar="SECONDS", help="before each word")
+    parser.add_argument("--strict", action="store_true", help="refuse the histories that real servers refuse")
     given = parser.parse_args(arguments)
     with suppress(KeyboardInterrupt):
         try:
-            asyncio.run(_serve(given.port, given.pause))
+            asyncio.run(_serve(given.port, given.pause, given.strict))
         except (OSError, OverflowError) as error:
             parser.error(f"--port {given.port}: {error}")
 

@@ -30,6 +30,19 @@ class Fault:
     finish: str = ""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Chunk:
+    """A script yields it to send fields that only some servers have. They are sent as they are.
+
+    Attributes:
+        delta: the ``delta`` of one chunk of the stream, such as ``{"reasoning_content": "Let me think."}``.
+        usage: replaces the ``usage`` at the end of the answer. If it is empty, the server reports no usage.
+    """
+
+    delta: Mapping[str, Any] | None = None
+    usage: Mapping[str, Any] | None = None
+
+
 class Parrot:
     """The script of a server that is given none. It repeats the last message, and does what that asks for:
 
@@ -41,7 +54,7 @@ class Parrot:
         self._failed: set[str] = set()
 
     def __call__(self, messages: list[Form], tools: list[Form]) -> Iterator[object]:
-        text = str(messages[-1].get("content") or "")
+        text = _text_of(messages[-1])
         if messages[-1].get("role") == "tool":
             yield f"The tool said: {text}"
             return
@@ -66,12 +79,15 @@ class Scripted:
     Args:
         model: the name in the request.
         messages: in the request; their words are counted as tokens, unless the script yields a `Usage`.
+
+    Attributes:
+        asked: the tokens of the messages.
     """
 
     def __init__(self, model: str, messages: Sequence[Form]) -> None:
         self._head = {"id": "chatcmpl-scripted", "created": 0, "model": model}
-        self._asked = sum(len(str(message.get("content") or "").split()) for message in messages)
-        self._usage: Usage | None = None
+        self.asked = sum(len(_text_of(message).split()) for message in messages)
+        self._usage: Usage | Mapping[str, Any] | None = None
         self._text: list[str] = []
         self._calls: list[Form] = []
 
@@ -83,6 +99,11 @@ class Scripted:
                 yield {"content": word}
         elif isinstance(piece, Usage):
             self._usage = piece
+        elif isinstance(piece, Chunk):
+            self._usage = self._usage if piece.usage is None else piece.usage
+            if piece.delta is not None:
+                self._calls += piece.delta.get("tool_calls") or ()
+                yield dict(piece.delta)
         else:
             index = len(self._calls)
             call = piece if isinstance(piece, Call) else call_of(cast("Mapping[str, Any]", piece), index)
@@ -113,7 +134,17 @@ class Scripted:
         choice = {"index": 0, "message": message, "finish_reason": finish}
         return {**self._head, "object": "chat.completion", "choices": [choice], "usage": self._counted()}
 
-    def _counted(self) -> Form:
-        usage = self._usage or Usage(self._asked, len(self._text) + len(self._calls))
+    def _counted(self) -> Form | None:
+        if isinstance(self._usage, Mapping):
+            return dict(self._usage) or None
+        usage = self._usage or Usage(self.asked, len(self._text) + len(self._calls))
         total = usage.asked + usage.answered
         return {"prompt_tokens": usage.asked, "completion_tokens": usage.answered, "total_tokens": total}
+
+
+def _text_of(message: Form) -> str:
+    """The text of a message whose content is a string or a list of typed parts."""
+    content: object = message.get("content") or ""
+    if isinstance(content, list):
+        return " ".join(str(part["text"]) for part in cast("list[Form]", content) if "text" in part)
+    return str(content)

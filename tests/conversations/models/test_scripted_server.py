@@ -11,7 +11,7 @@ from openai import AsyncOpenAI
 
 from agentbus.conversations.chat import Call, Said, Usage
 from agentbus.conversations.models import Model, scripted_server
-from agentbus.conversations.models.scripted_server import Fault, ScriptedServer
+from agentbus.conversations.models.scripted_server import Chunk, Fault, ScriptedServer
 from agentbus.errors import AnswerBroken, ModelUnavailable
 
 from .asking import LOOKUP, answer, served
@@ -29,7 +29,9 @@ async def sent(url: str, request: bytes) -> tuple[int, str]:
 
 
 async def test_scripted_server_answers_without_a_stream() -> None:
-    async with ScriptedServer(lambda messages, tools: ["Hello you", Call("a", "f", "{}"), Usage(2, 3)]) as server:
+    async with ScriptedServer(
+        lambda messages, tools: ["Hello you", Call("a", "f", "{}"), Usage(2, 3)], strict=True
+    ) as server:
         async with AsyncOpenAI(base_url=server.url, api_key="none") as client:
             whole = await client.chat.completions.create(model="any", messages=[{"role": "user", "content": "Hi"}])
         assert whole.usage is not None
@@ -65,7 +67,7 @@ async def test_scripted_server_fails_on_request_once() -> None:
     ],
 )
 async def test_scripted_server_says_what_it_does_not_take(request_: bytes, status: int) -> None:
-    async with ScriptedServer() as server:
+    async with ScriptedServer(strict=True) as server:
         answered, body = await sent(server.url, request_)
     assert answered == status
     assert json.loads(body)["error"]["message"]
@@ -79,8 +81,8 @@ async def test_scripted_server_reports_a_script_that_raises() -> None:
 
 
 async def test_scripted_server_breaks_off_where_nothing_was_streamed() -> None:
-    async with ScriptedServer(lambda messages, tools: Fault()) as server:
-        body = b'{"messages": []}'
+    async with ScriptedServer(lambda messages, tools: Fault(), strict=True) as server:
+        body = b'{"messages": [{"role": "user", "content": "Hi"}]}'
         head = b"POST /v1/chat/completions HTTP/1.1\r\nContent-Length: %d\r\n\r\n" % len(body)
         with pytest.raises(IndexError):  # no answer at all
             await sent(server.url, head + body)
@@ -88,7 +90,15 @@ async def test_scripted_server_breaks_off_where_nothing_was_streamed() -> None:
 
 async def test_scripted_server_runs_from_the_shell() -> None:
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", scripted_server.__name__, "--port", "0", "--pause", "0", stdout=asyncio.subprocess.PIPE
+        sys.executable,
+        "-m",
+        scripted_server.__name__,
+        "--port",
+        "0",
+        "--pause",
+        "0",
+        "--strict",
+        stdout=asyncio.subprocess.PIPE,
     )
     assert process.stdout is not None
     url = (await process.stdout.readline()).decode().strip()
@@ -97,3 +107,98 @@ async def test_scripted_server_runs_from_the_shell() -> None:
     await model.aclose()
     process.terminate()
     await process.communicate()
+
+
+async def posted(server, messages):
+    body = json.dumps({"messages": messages, "stream": True}).encode()
+    return await sent(
+        server.url, b"POST /v1/chat/completions HTTP/1.1\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+    )
+
+
+def calling(*ids, name="lookup", arguments="{}"):
+    calls = [{"id": id_, "type": "function", "function": {"name": name, "arguments": arguments}} for id_ in ids]
+    return {"role": "assistant", "content": None, "tool_calls": calls}
+
+
+def result(id_):
+    return {"role": "tool", "tool_call_id": id_, "content": ""}
+
+
+SYSTEM = {"role": "system", "content": "Be brief."}
+USER = {"role": "user", "content": "Hello you"}
+ASSISTANT = {"role": "assistant", "content": "Hello"}
+IMAGE = {"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:image/png;base64,AA=="}}]}
+
+
+@pytest.mark.parametrize(
+    "messages",
+    [
+        [USER],
+        [SYSTEM, USER, ASSISTANT, IMAGE],
+        [USER, calling("a", "b"), result("b"), result("a"), calling("a"), result("a")],
+        [USER, calling("a"), result("a"), ASSISTANT, USER],
+    ],
+)
+async def test_strict_server_accepts_a_valid_history(messages):
+    async with ScriptedServer(strict=True) as server:
+        assert (await posted(server, messages))[0] == 200
+    assert not server.refused
+
+
+@pytest.mark.parametrize(
+    ("messages", "reason"),
+    [
+        ([], "the last message must"),
+        ([USER, ASSISTANT], "the last message must"),
+        ([ASSISTANT, USER], "cannot come first"),
+        ([USER, USER], "must alternate"),
+        ([USER, ASSISTANT, ASSISTANT, USER], "must alternate"),
+        ([USER, calling("a"), result("a"), USER], "'user' cannot follow the role 'tool'"),
+        ([SYSTEM, SYSTEM, USER], "'system' cannot follow"),
+        ([USER, ASSISTANT, SYSTEM, USER], "'system' cannot follow"),
+        ([USER, {"role": "assistant", "content": " "}, USER], "must not be empty"),
+        ([{"role": "user", "content": [{"type": "text", "text": ""}]}], "must not be empty"),
+        ([USER, {**ASSISTANT, "tool_calls": []}, USER], "empty list"),
+        ([USER, calling("a"), USER], "'a' has no result"),
+        ([USER, calling("a", "b"), result("a")], "'b' has no result"),
+        ([USER, ASSISTANT, result("a")], "answers no open tool call"),
+        ([USER, calling("a"), result("a"), result("a")], "answers no open tool call"),
+        ([USER, calling("a"), {**result("a"), "content": None}], "needs content"),
+        ([USER, calling("a", "a"), result("a"), result("a")], "an id of its own"),
+        ([USER, calling(""), result("")], "an id of its own"),
+        ([USER, calling("a", name=""), result("a")], "has no name"),
+        ([USER, calling("a", arguments="[]"), result("a")], "not a JSON object"),
+        ([USER, calling("a", arguments="[" * 100_000), result("a")], "not a JSON object"),
+        ([{"role": "user", "content": "\ud83d"}], "surrogate"),
+        ([{"content": "Hello"}], "not in the form"),
+    ],
+)
+async def test_strict_server_refuses_what_real_servers_refuse(messages, reason):
+    async with ScriptedServer(strict=True) as server:
+        status, body = await posted(server, messages)
+    assert status == 400
+    assert list(server.refused) == [json.loads(body)["error"]["message"]]
+    assert reason in server.refused[0]
+
+
+async def test_scripted_server_accepts_any_history_by_default():
+    async with ScriptedServer() as server:
+        assert (await posted(server, [USER, USER]))[0] == 200
+
+
+async def test_scripted_server_refuses_more_than_its_context():
+    async with ScriptedServer(strict=True, context=2) as server:
+        assert (await posted(server, [USER]))[0] == 200
+        status, body = await posted(server, [SYSTEM, USER])
+    assert (status, json.loads(body)["error"]["code"]) == (400, "context_length_exceeded")
+    assert not server.refused
+
+
+@pytest.mark.parametrize("usage", [{}, {"total_tokens": 9, "completion_tokens_details": {"reasoning_tokens": 7}}])
+async def test_scripted_server_sends_a_chunk_as_it_is(usage):
+    delta = {"reasoning_content": "Let me think."}
+    async with ScriptedServer(lambda messages, tools: Chunk(delta=delta, usage=usage), strict=True) as server:
+        _, body = await posted(server, [USER])
+    first, *_, last = [json.loads(line[6:]) for line in body.splitlines() if line.startswith("data: {")]
+    assert (first["choices"][0]["delta"], last["usage"]) == (delta, usage or None)
