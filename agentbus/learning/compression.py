@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from ..errors import ConfigurationError
 from ..given import number, shown
+from ._layout import Layout
 from .weights import Vector
 
 BLOCK = 1024
@@ -82,6 +83,11 @@ def compression(spec: str) -> Compression:
     return eight_bit() if found[1] else _TopK.read(found[2])
 
 
+def for_layout(inner: Compression, layout: Layout) -> Compression:
+    """Return a compression that applies `inner` to the trained numbers, and sends the other numbers exactly."""
+    return inner if layout.trained is None else _TrainedOnly(inner, layout.trained)
+
+
 class Residual:
     """What compression lost so far. Each message makes up for the earlier ones (error feedback).
 
@@ -103,6 +109,27 @@ class Residual:
         return data
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class _TrainedOnly:
+    """Writes the changes of statistics and counters as float64, followed by the compressed trained changes."""
+
+    inner: Compression
+    trained: NDArray[np.bool_]
+
+    def spec(self) -> str:
+        return self.inner.spec()
+
+    def encode(self, change: Vector) -> bytes:
+        return change[~self.trained].astype("<f8").tobytes() + self.inner.encode(change[self.trained])
+
+    def decode(self, data: bytes, size: int) -> Vector:
+        exact = size - int(np.count_nonzero(self.trained))
+        change = np.empty(size)
+        change[~self.trained] = np.frombuffer(data, "<f8", exact)
+        change[self.trained] = self.inner.decode(data[8 * exact :], size - exact)
+        return change
+
+
 @dataclass(frozen=True, slots=True)
 class _TopK:
     share: float
@@ -120,6 +147,8 @@ class _TopK:
     __repr__ = spec
 
     def encode(self, change: Vector) -> bytes:
+        if not change.size:
+            return b""
         count = self._count(change.size)
         chosen = np.sort(np.argpartition(np.abs(change), change.size - count)[change.size - count :])
         with np.errstate(over="ignore"):

@@ -16,6 +16,7 @@ import numpy as np
 
 from ..errors import ConfigurationError
 from ..given import count, number, shown
+from ._layout import Layout
 from .weights import Array, Vector
 
 CACHED = 1 << 17
@@ -129,6 +130,31 @@ def clipped(norm: float) -> Rule:
     if not 0 < norm < inf:
         raise ConfigurationError(f"clipped({shown(norm)}): use a number above 0")
     return _Clipped(norm)
+
+
+def combine(rule: Rule, updates: Sequence[Vector], samples: Sequence[int], at: Vector, layout: Layout) -> Combined:
+    """Apply a rule to vectors that may also hold statistics and counters.
+
+    `mean` averages all numbers. The other built-in rules judge only the trained numbers, and the other numbers become
+    the median of the accepted updates. A user's rule receives whole vectors, and its statistics and counters are then
+    limited to the range of the accepted updates.
+    """
+    trained = layout.trained
+    if trained is None or isinstance(rule, _Mean):
+        return rule(updates, samples, at)
+    others = np.flatnonzero(~trained)
+    if isinstance(rule, _TrimmedMean | _MultiKrum | _Clipped):
+        part, refused = rule([each[trained] for each in updates], samples, at[trained])
+        vector = np.empty(at.size)
+        vector[trained] = part
+        accepted = [each[others] for index, each in enumerate(updates) if index not in refused]
+        vector[others] = _middle(accepted, (len(accepted) - 1) // 2)
+    else:
+        whole, refused = rule(updates, samples, at)
+        vector = np.array(whole, np.float64)
+        accepted = [each[others] for index, each in enumerate(updates) if index not in refused] or [at[others]]
+        vector[others] = np.clip(vector[others], np.min(accepted, 0), np.max(accepted, 0))
+    return Combined(vector, refused)
 
 
 @dataclass(frozen=True, slots=True)

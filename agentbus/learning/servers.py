@@ -10,6 +10,7 @@ import numpy as np
 
 from ..errors import ConfigurationError
 from ..given import number, shown
+from ._layout import Layout
 from .weights import Vector
 
 ServerState: TypeAlias = tuple[Vector, ...]
@@ -66,6 +67,16 @@ def adam(rate: float = 0.01, beta1: float = 0.9, beta2: float = 0.99, tau: float
         _fading("adam: beta2", beta2),
         _positive("adam: tau", tau),
     )
+
+
+def optimize(
+    server: ServerRule, at: Vector, new: Vector, state: ServerState, layout: Layout
+) -> tuple[Vector, ServerState]:
+    """Apply a server optimizer to the trained numbers. Statistics and counters keep their values from `new`."""
+    if layout.trained is None:
+        return server(at, new, state)
+    stepped, state = server(at, np.where(layout.trained, new, at), state)
+    return np.where(layout.trained, stepped, new), state
 
 
 @dataclass(frozen=True, slots=True)

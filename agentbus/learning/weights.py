@@ -104,6 +104,8 @@ def unpack(of: Forms, data: Bytes) -> list[Array]:
 
 def flat(weights: Weights) -> Vector:
     """All weights as one vector. A complex number has two places: its real and its imaginary part."""
+    if not weights:
+        return np.zeros(0, np.float32)
     kind = np.float64 if any(_is_wide(each.dtype) for each in weights) else np.float32
     rows = [_row(each).astype(kind, copy=False) for each in weights]
     return rows[0] if len(rows) == 1 else np.concatenate(rows)
