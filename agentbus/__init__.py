@@ -3,7 +3,7 @@
 Agents are coroutines that talk protobuf over NATS, written with decorators. What there is:
 
 * write agents: `Agent`, `on`, `rpc`, `every`, `on_start`, `on_stop`, `lifespan`, `Context`, `Backoff`, `Supervision`
-* declare messages: `Message`, `field`, `Time`
+* declare messages: `Message`, `field`, `Time`; convert them: `to_dict`, `from_dict`
 * let them bid for jobs: `cooperative`, `competitive`, `hybrid`, `lowest_bid`, `second_price`
 * run them: `Node`, `run`, `StreamLimits`
 * what comes back: `Reply`, `Replies`, `Answer`, `Answers`, `Endpoint`, `Delivery`, `PeerView`
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from .agents.specs import Backoff, Endpoint
     from .agents.supervision import Supervision
     from .bidding.awards import lowest_bid, second_price
+    from .declared._from_dict import from_dict
+    from .declared._to_dict import to_dict
     from .declared.fields import Time, field
     from .declared.message import Message
     from .errors import (
@@ -77,6 +79,7 @@ __all__ = [
     "cooperative",
     "every",
     "field",
+    "from_dict",
     "hybrid",
     "lifespan",
     "lowest_bid",
@@ -86,6 +89,7 @@ __all__ = [
     "rpc",
     "run",
     "second_price",
+    "to_dict",
 ]
 
 __version__ = "0.2.0"
@@ -110,6 +114,8 @@ if not TYPE_CHECKING:  # a checker that saw these would believe that every name 
         "agents.behaviors": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
         "messaging.gathering": ("Replies", "Reply"),
         "agents.context": ("Context", "Delivery"),
+        "declared._from_dict": ("from_dict",),
+        "declared._to_dict": ("to_dict",),
         "declared.fields": ("Time", "field"),
         "declared.message": ("Message",),
         "errors": (

@@ -1,0 +1,188 @@
+"""Builds a message from plain Python values, a pydantic model or a dataclass. Pure.
+
+protobuf's own ``ParseDict`` takes only JSON values, decodes `bytes` as base64, and often omits the field from its
+errors. This module walks the descriptor itself and carries the path of each value.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import reprlib
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime, timedelta
+from enum import Enum
+from numbers import Real
+from typing import Any, TypeVar, cast
+
+from google.protobuf import json_format
+from google.protobuf.message import Message
+
+from ..errors import DefinitionError, SchemaMismatch, meant
+from ._descriptors import OWN_JSON_FORM, TIMESTAMP, is_repeated, is_wrapper, map_fields
+from ._scalars import as_string, map_key, scalar, unexpected
+from ._times import rfc3339
+
+M = TypeVar("M", bound=Message)
+
+MAX_DEPTH = 64
+"""Levels of nested messages. The limit also ends a value that contains itself."""
+_TOO_DEEP = f"the value is nested more than {MAX_DEPTH} levels deep."
+_VALUE = "google.protobuf.Value"
+
+
+def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> M:
+    """Build a message from a dictionary, a pydantic model or a dataclass.
+
+    The dictionary may have the form of `to_dict` or protobuf's JSON form. A field that is missing or None stays unset.
+    String fields also take a `UUID`, a `Decimal` and a `date`. Time fields take a `datetime`, which is UTC if it has
+    no time zone, or a string with a time zone.
+
+    Args:
+        kind: the message class, declared or generated.
+        value: the values of the fields.
+        ignore_unknown: skip keys that the message has no field for, instead of raising an error.
+
+    Raises:
+        SchemaMismatch: a value does not fit its field, or a key is unknown. The error names the field, as in
+            ``Order.lines[2].quantity``.
+        DefinitionError: `kind` is not a message class.
+    """
+    given = cast("object", kind)
+    if not (isinstance(given, type) and issubclass(given, Message) and getattr(given, "DESCRIPTOR", None)):
+        raise DefinitionError(f"from_dict takes a message class first, but it received {reprlib.repr(given)}.")
+    message = kind()
+    _Builder(ignore_unknown).fill(message, value, message.DESCRIPTOR.name, 0)
+    return message
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Builder:
+    ignore_unknown: bool
+
+    def fill(self, message: Any, value: Any, path: str, depth: int) -> None:
+        """Set the message to the value. `path` says where the message is, for errors."""
+        descriptor = message.DESCRIPTOR
+        try:
+            if depth > MAX_DEPTH:
+                raise ValueError(_TOO_DEEP)
+            if isinstance(value, Message) and value.DESCRIPTOR.full_name == descriptor.full_name:
+                message.MergeFromString(value.SerializePartialToString())
+            elif _has_own_form(descriptor, value):
+                _fill_well_known(message, value)
+            elif (members := _members(value)) is not None:
+                self._fill_fields(message, members, path, depth)
+            else:
+                raise unexpected("a dictionary, a pydantic model or a dataclass", value)
+        except (ValueError, TypeError, OverflowError, json_format.Error) as error:
+            raise SchemaMismatch(f"{path}: {error}") from None
+
+    def _fill_fields(self, message: Any, members: Mapping[Any, Any], path: str, depth: int) -> None:
+        fields = message.DESCRIPTOR.fields
+        by_key = {field.json_name: field for field in fields} | {field.name: field for field in fields}
+        used: dict[str, str] = {}
+        for key, item in members.items():
+            field = by_key.get(key)
+            if field is None:
+                if self.ignore_unknown:
+                    continue
+                hint = meant(str(key)[:200], (each.name for each in fields))
+                raise ValueError(f"the message has no field {str(key)[:200]!r}{hint or '.'}")
+            if item is None and (is_repeated(field) or getattr(field.message_type, "full_name", "") != _VALUE):
+                continue
+            other = used.setdefault((field.containing_oneof or field).name, key)
+            if other != key:
+                raise ValueError(f"{other!r} and {key!r} cannot both be set. Remove one of them.")
+            self._fill_field(message, field, item, f"{path}.{field.name}", depth + 1)
+
+    def _fill_field(self, message: Any, field: Any, value: Any, path: str, depth: int) -> None:
+        # A declared class returns None for an optional message that is not set, so its own getter is bypassed.
+        target = type(message).__mro__[1].__getattribute__(message, field.name)
+        at = path
+        try:
+            if entry := map_fields(field):
+                if (members := _members(value)) is None:
+                    raise unexpected("a dictionary", value)
+                for key, item in members.items():
+                    at = f"{path}[{reprlib.repr(key)}]"
+                    if entry[1].message_type is None:
+                        target[map_key(entry[0], key)] = scalar(entry[1], item)
+                    else:
+                        self.fill(target[map_key(entry[0], key)], item, at, depth)
+            elif is_repeated(field):
+                for index, item in enumerate(_items(value)):
+                    at = f"{path}[{index}]"
+                    if field.message_type is None:
+                        target.append(scalar(field, item))
+                    else:
+                        self.fill(target.add(), item, at, depth)
+            elif field.message_type is not None:
+                target.SetInParent()
+                self.fill(target, value, path, depth)
+            else:
+                setattr(message, field.name, scalar(field, value))
+        except (ValueError, TypeError) as error:
+            raise SchemaMismatch(f"{at}: {error}") from None
+
+
+def _members(value: Any) -> Mapping[Any, Any] | None:
+    """The names and values of a dictionary, a pydantic model, a dataclass or a database row. None for other values."""
+    if isinstance(value, Mapping):
+        return cast("Mapping[Any, Any]", value)
+    if isinstance(value, type):
+        return None
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(value, "model_dump"):
+        return _members(value.model_dump(by_alias=False))
+    if hasattr(value, "_asdict"):
+        return value._asdict()
+    return dict(value) if callable(getattr(value, "keys", None)) else None
+
+
+def _items(value: Any) -> Iterable[Any]:
+    if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
+        raise unexpected("a list", cast("object", value))
+    return cast("Iterable[Any]", value)
+
+
+def _has_own_form(descriptor: Any, value: Any) -> bool:
+    """Whether the value is in a well-known type's own JSON form, and not a dictionary of the type's fields."""
+    if descriptor.name in ("Struct", "Value") or not isinstance(value, Mapping):
+        return descriptor.full_name in OWN_JSON_FORM or is_wrapper(descriptor)
+    return descriptor.full_name == "google.protobuf.Any" and "type_url" not in value
+
+
+def _fill_well_known(message: Any, value: Any) -> None:
+    descriptor = message.DESCRIPTOR
+    if is_wrapper(descriptor):
+        message.value = scalar(descriptor.fields_by_name["value"], value)
+    elif descriptor.full_name != TIMESTAMP:
+        if isinstance(value, timedelta) and descriptor.name == "Duration":
+            message.FromTimedelta(value)
+        else:
+            json_format.ParseDict(_json_value(value, 0), message)
+    elif isinstance(value, datetime):
+        message.FromDatetime(value.replace(tzinfo=UTC) if value.utcoffset() is None else value)
+    elif isinstance(value, str):
+        message.FromJsonString(rfc3339(value))
+    else:
+        raise unexpected("a datetime or a string such as '2026-01-31T12:00:00Z'", value)
+
+
+def _json_value(value: Any, depth: int) -> Any:
+    """The value with JSON's types only, as a ``Struct`` holds it."""
+    if depth > MAX_DEPTH:
+        raise ValueError(_TOO_DEEP)
+    if isinstance(value, Enum):
+        value = value.value
+    if value is None or isinstance(value, str | bool):
+        return value
+    if isinstance(value, Real):
+        return float(value)
+    if (text := as_string(value)) is not None:
+        return text
+    if (members := _members(value)) is not None:
+        return {str(key): _json_value(item, depth + 1) for key, item in members.items()}
+    if isinstance(value, bytes) or not isinstance(value, Iterable):
+        raise unexpected("a JSON value", value)
+    return [_json_value(item, depth + 1) for item in cast("Iterable[Any]", value)]
