@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 
 from agentbus.errors import AgentBusError, ConfigurationError
+from agentbus.observability._terminal import json_text, printable, printable_lines
 
 
 class UsageError(ConfigurationError):
@@ -34,19 +35,21 @@ def not_installed(error: ModuleNotFoundError) -> ConfigurationError | None:
     return ConfigurationError(f"{package} is not installed: {install} brings it")
 
 
-def printable(text: str) -> str:
-    """The text on one line, without what would steer a terminal: names and texts come from other machines."""
-    return "".join(c if c.isprintable() else " " if c.isspace() else ascii(c)[1:-1] for c in text)
-
-
 def report(error: AgentBusError, *, as_json: bool) -> None:
-    """Tells of an error: its type, and what it says."""
+    """Print the error's type and text."""
     kind = "" if isinstance(error, UsageError) else type(error).__name__
     if as_json:
-        import json
-
         told = {"error": kind or "UsageError", "text": str(error), "retryable": error.retryable}
-        print(json.dumps(told), file=sys.stderr)
+        print(json_text(told, ensure_ascii=True), file=sys.stderr)
         return
-    text = " ".join(printable(str(error)).split())
+    # Spaces inside a line stay, because they may belong to a name or to a suggested command.
+    lines = (line.strip(" \t\r") for line in str(error).split("\n"))
+    text = printable(" ".join(filter(None, lines)))
     print(": ".join(part for part in ("error", kind, text) if part), file=sys.stderr)
+
+
+def print_traceback(error: BaseException) -> None:
+    """Print the error's traceback to standard error, through the terminal filter."""
+    from traceback import format_exception
+
+    print(printable_lines("".join(format_exception(error))), end="", file=sys.stderr)

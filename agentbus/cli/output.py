@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from .failures import printable
+from agentbus.observability._terminal import json_text, needs_escapes, printable, printable_lines, shell_word
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -23,7 +22,12 @@ def on_terminal() -> bool:
 
 
 def line(text: str) -> None:
-    """One line to standard output, at once."""
+    """Print text to standard output at once, through the terminal filter. Line breaks stay."""
+    print(printable_lines(text), flush=True)
+
+
+def styled(text: str) -> None:
+    """Print what rich has rendered, with its colours. The caller must have filtered the text that went into it."""
     print(text, flush=True)
 
 
@@ -34,12 +38,12 @@ def note(text: str) -> None:
 
 def record(values: Mapping[str, Any]) -> None:
     """One object, in JSON on one line."""
-    line(json.dumps(values))
+    print(json_text(values, ensure_ascii=True), flush=True)
 
 
 def compact(value: object) -> str:
     """A JSON value for a person's eye, on one line."""
-    return printable(json.dumps(value, ensure_ascii=False))
+    return json_text(value)
 
 
 def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> None:
@@ -54,7 +58,7 @@ def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> No
 
 def plain_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> str:
     """The table in aligned columns, a row a line, for `grep` and `awk`; an empty cell is a dash."""
-    cells = [list(columns), *([printable(cell) or "-" for cell in row] for row in rows)]
+    cells = [list(columns), *([_cell(cell) or "-" for cell in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     right = [name in numbers for name in columns]
 
@@ -78,5 +82,10 @@ def rich_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) 
     for name in columns:
         made.add_column(name, justify="right" if name in numbers else "left", overflow="fold")
     for row in rows:
-        made.add_row(*(Text(printable(cell)) for cell in row))  # Text: a name may hold what looks like markup
+        made.add_row(*(Text(_cell(cell)) for cell in row))  # Text: a name may hold what looks like markup
     return made
+
+
+def _cell(text: str) -> str:
+    """A cell may be a name that the user types back, so escapes take the shell's form."""
+    return shell_word(text) if needs_escapes(text) else text

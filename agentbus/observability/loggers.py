@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from ._terminal import printable_lines
+
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
@@ -111,7 +113,19 @@ class _Logger:
         exc_info, traceback = values.pop("exc_info", None), values.pop("exception", "")
         words = [_filled(str(event), args)]
         words += [f"{name}={value if _is_word(value) else repr(value)}" for name, value in values.items()]
-        logger.log(level, "%s", "\n".join(filter(None, (" ".join(words), traceback))), exc_info=exc_info, stacklevel=2)
+        text = printable_lines("\n".join(filter(None, (" ".join(words), traceback))))
+        if exc_info:
+            logger.addFilter(_escape_traceback)
+        logger.log(level, "%s", text, exc_info=exc_info, stacklevel=2)
+
+
+def _escape_traceback(record: logging.LogRecord) -> bool:
+    """Give formatters a filtered traceback if the original has control characters."""
+    if record.exc_info:
+        original = logging.Formatter().formatException(record.exc_info)
+        if (escaped := printable_lines(original)) != original:
+            record.exc_text = escaped
+    return True
 
 
 def _filled(event: str, args: tuple[Any, ...]) -> str:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 import structlog
 
 from ..errors import ConfigurationError
+from ._terminal import json_text, printable_lines
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger
@@ -96,10 +97,22 @@ def _shared() -> Sequence[Processor]:
 
 def _renderers(json: bool) -> Sequence[Processor]:
     if json:
-        return (structlog.processors.format_exc_info, in_order, structlog.processors.JSONRenderer())
+        renderer = structlog.processors.JSONRenderer(json_text, ensure_ascii=True)
+        return (structlog.processors.format_exc_info, in_order, renderer)
     # Plain tracebacks: the pretty ones show local variables, and with them secrets.
     console = structlog.dev.ConsoleRenderer(sort_keys=False, exception_formatter=structlog.dev.plain_traceback)
-    return (in_order, console)
+    return (structlog.processors.format_exc_info, _escape, in_order, console)
+
+
+def _escape(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+    """Pass every value through the terminal filter, before the renderer adds its colours."""
+    return {key: _escaped(value) for key, value in event.items()}
+
+
+def _escaped(value: object) -> object:
+    shown = value if isinstance(value, str) else repr(value)
+    escaped = printable_lines(shown)
+    return value if escaped == shown else escaped
 
 
 def in_order(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from traceback import format_exception
 from typing import Any
 
+from ._terminal import printable_lines
 from .loggers import used_structlog
 
 
@@ -19,4 +20,4 @@ def traced(error: BaseException | None) -> dict[str, Any]:
         processors = structlog.get_config()["processors"]
         if not any(isinstance(each, structlog.dev.ConsoleRenderer) for each in processors):
             return {"exc_info": error}
-    return {"exception": "".join(format_exception(error)).rstrip()}
+    return {"exception": printable_lines("".join(format_exception(error)).rstrip())}
