@@ -22,6 +22,7 @@ from .saving import save
 from .stating import attester_of, origin_of
 from .station import Station, check_readers
 from .store import Tree
+from .store._removal import roots_of
 
 Progress = Callable[[int, int], None]
 """Called in the event loop with the bytes that are done, and with all of them; 0 as long as that is unknown."""
@@ -229,6 +230,23 @@ class Content:
         store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
         if not await asyncio.to_thread(store.unpin, Cid.parse(cid), realm):
             raise ContentNotFound(f"{cid} is not in this store: `agentbus content ls` shows what is")
+
+    async def remove(self, cid: str) -> None:
+        """Withdraws content: this store stops serving it at once, in every realm, whether it is pinned or not.
+
+        Blocks that other content needs stay. If other content includes all of it, a warning names that content. Copies
+        in other stores are not affected.
+
+        Raises:
+            ContentNotFound: the store does not have the content, or has it only as a part of other content.
+        """
+        root = Cid.parse(cid)
+        store = await asyncio.to_thread(self._station.store)
+        removal = await asyncio.to_thread(store.remove, root)
+        if removal.containers:
+            self._station.log.warning(
+                f"{root} can still be read as a part of {roots_of(removal.containers)}. Remove that content, too"
+            )
 
     async def wait_for_replicas(self, cid: str, *, timeout_s: float = 60.0, progress: Progress | None = None) -> None:
         """Returns when as many stores have some content as `put` was told by ``replicas``.

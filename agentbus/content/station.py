@@ -11,6 +11,7 @@ from ..errors import Closed, ConfigurationError, ContentInvalid, SubjectError
 from ..messaging.bus import Bus
 from ..messaging.inbound import Inbound
 from ..messaging.port import Port
+from ..observability.loggers import get_logger
 from ..subjects import check_name
 from .expiry import living
 from .groups import Hosted
@@ -100,6 +101,7 @@ class Station:
     def __init__(self, bus: Bus, port: Port, folder: Path | None = None, hosted: Hosted = tuple[object]) -> None:
         self.bus = bus
         self.hosted = hosted
+        self.log = get_logger("agentbus", realm=bus.subjects.realm, node=bus.node)
         self.folder = folder or content_folder()
         self._store: BlockStore | None = None
         self._closed = False

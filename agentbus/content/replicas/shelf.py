@@ -83,6 +83,7 @@ class Shelf:
                 self._unwanted.add(item.key)
             elif terms in given or self._give(tree):
                 items.setdefault(item.key, (item, Kept.COPY))
+        self._unwanted |= {self._item(tree).key for tree in self._store.withdrawn()} - items.keys()
         return items
 
     def _give(self, copy: Tree) -> bool:

@@ -6,7 +6,8 @@
 
 from __future__ import annotations
 
+from ._removal import Removal
 from .blocks import BlockStore, Usage
-from .trees import Tree
+from .trees import RECOVERED, Tree
 
-__all__ = ["BlockStore", "Tree", "Usage"]
+__all__ = ["RECOVERED", "BlockStore", "Removal", "Tree", "Usage"]

@@ -12,6 +12,7 @@ from pathlib import Path
 from ...errors import ContentFailed, ContentStoreFull
 from ..cid import Buffer, Cid
 from . import collecting, trees
+from ._removal import Removal, withdraw, withdrawn
 from .index import Index
 from .reads import Reads
 from .reserve import Reserve
@@ -130,6 +131,21 @@ class BlockStore:
     def drop(self, tree: int) -> None:
         """Removes a tree, and the blocks that no other one holds."""
         self._reserve.lend(lambda: self._writer.drop(tree))
+
+    def remove(self, root: Cid) -> Removal:
+        """End all access to some content at once, in every realm. Blocks that other content needs stay.
+
+        Raises:
+            ContentNotFound: the store does not have the content, or has it only as a part of other content.
+        """
+        self.commit()
+        removal = self._reserve.lend(lambda: withdraw(self._index, root))
+        self.collect(room=0)
+        return removal
+
+    def withdrawn(self) -> Iterator[Tree]:
+        """The root, readers and group of replicated content that was removed. No replicas of it are accepted."""
+        return withdrawn(self._index)
 
     # -- reading ---------------------------------------------------------------------------------------------------
 

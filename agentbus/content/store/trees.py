@@ -21,6 +21,13 @@ DAMAGED = "damaged "
 PAGE = 1000
 """Trees that one query lists."""
 COLUMNS = 'id, root, realm, readers, "group", public, pinned, replicas, name, size, added_us, expires_us, origin, state'
+HOLDERS = (
+    "SELECT tree FROM members WHERE block IN ("
+    "SELECT id FROM blocks WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1)"
+)
+"""A query for the ids of the trees that hold the block whose digest is the first parameter."""
+RECOVERED = "/recovered"
+"""The realm of content that a repair has taken back. No node belongs to it, so the content is served to nobody."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,11 +168,9 @@ def holding(index: Index, digest: bytes, realm: str) -> list[Tree]:
     """The trees of a realm that hold a block; of those with equal terms, one."""
     with index.reading() as db:
         rows = db.execute(
-            f"SELECT {COLUMNS} FROM trees WHERE realm = ?1 AND state <> {DROPPED} AND id IN ("
-            "SELECT tree FROM members WHERE block IN ("
-            "SELECT id FROM blocks WHERE substr(digest, 1, 8) = substr(?2, 1, 8) AND digest = ?2))"
+            f"SELECT {COLUMNS} FROM trees WHERE realm = ?2 AND state <> {DROPPED} AND id IN ({HOLDERS})"
             ' GROUP BY readers, "group", public, state',
-            (realm, digest),
+            (digest, realm),
         ).fetchall()
     return [from_row(row) for row in rows]
 

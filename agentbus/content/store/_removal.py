@@ -1,0 +1,80 @@
+"""Withdraw content from a store: drop all of its trees in one transaction, whatever their realm, terms and pins."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from ...errors import ContentNotFound
+from ..cid import Cid
+from .index import Index
+from .trees import COLUMNS, COMPLETE, DROPPED, HOLDERS, Tree, from_row
+
+if TYPE_CHECKING:
+    from sqlite3 import Connection
+
+WITHDRAWN = "withdrawn "
+"""Prefix of the `meta` entries that stop other stores from placing a replica of removed content here again."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Removal:
+    """The result of removing content.
+
+    Attributes:
+        removed: the trees that were dropped.
+        containers: other content that includes the removed content, and through which it can still be read.
+    """
+
+    removed: tuple[Tree, ...]
+    containers: tuple[Tree, ...]
+
+
+def withdraw(index: Index, root: Cid) -> Removal:
+    """Drop the trees of a root. The caller sweeps their blocks.
+
+    Raises:
+        ContentNotFound: the store has no tree with this root.
+    """
+    with index.changing() as db:
+        removed = _select(db, f"root = ? AND +state <> {DROPPED}", root.to_bytes())
+        db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", [(tree.id,) for tree in removed])
+        if removed:
+            # Unfinished downloads serve their blocks too, and nobody has asked to keep them.
+            db.execute(
+                f"UPDATE trees SET state = {DROPPED} WHERE id IN ({HOLDERS}) AND +state <> {COMPLETE} AND +pinned = 0",
+                (root.digest,),
+            )
+        db.executemany("INSERT OR IGNORE INTO meta VALUES (?, 1)", [(_mark(t),) for t in removed if t.replicas > 1])
+        containers = _select(db, f"id IN ({HOLDERS}) AND +state = {COMPLETE}", root.digest)
+    if removed:
+        return Removal(removed=removed, containers=containers)
+    if containers:
+        raise ContentNotFound(
+            f"{root} is in this store only as a part of {roots_of(containers)}. Remove that content to withdraw it"
+        )
+    raise ContentNotFound(f"{root} is not in this store. `agentbus content ls` lists the store's content")
+
+
+def withdrawn(index: Index) -> Iterator[Tree]:
+    """The root, readers and group of replicated content that was removed."""
+    with index.reading() as db:
+        names = db.execute("SELECT name FROM meta WHERE name > ?1 AND name < ?1 || '~'", (WITHDRAWN,)).fetchall()
+    for (name,) in names:
+        root, group, *readers = name.removeprefix(WITHDRAWN).split("\n")
+        yield Tree(root=Cid.parse(root), realm="", group=group, readers=tuple(readers))
+
+
+def roots_of(trees: tuple[Tree, ...]) -> str:
+    """The addresses of some trees, for a message."""
+    roots = list(dict.fromkeys(str(tree.root) for tree in trees if tree.root is not None))
+    return ", ".join(roots[:5]) + (f" and {len(roots) - 5} more" if len(roots) > 5 else "")
+
+
+def _mark(tree: Tree) -> str:
+    return WITHDRAWN + "\n".join((str(tree.root), tree.group, *tree.readers))
+
+
+def _select(db: Connection, condition: str, *given: object) -> tuple[Tree, ...]:
+    return tuple(map(from_row, db.execute(f"SELECT {COLUMNS} FROM trees WHERE {condition}", given).fetchall()))

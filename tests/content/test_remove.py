@@ -1,0 +1,44 @@
+"""Withdrawing content."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from agentbus import Node
+from agentbus.content.cid import Cid
+from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.errors import ContentNotFound
+
+DATA = Random(1).randbytes(3_000_000)
+
+
+async def test_remove_ends_access_under_all_terms_and_in_all_realms(tmp_path):
+    async with (
+        Node("memory://remove", content=tmp_path) as node,
+        Node("memory://remove", realm="other", content=tmp_path) as other,
+    ):
+        cid = await node.content.put(DATA, public=True)
+        await node.content.put(DATA)
+        await other.content.put(DATA)
+        store = node.content_door.station().store()
+        await node.content.remove(cid)
+        assert list(store.trees()) == []
+        assert PublicBlocks(store, "default").get(Cid.parse(cid)) is None
+        assert list((tmp_path / "segments").iterdir()) == []
+        with pytest.raises(ContentNotFound, match="not in this store"):
+            await node.content.remove(cid)
+
+
+async def test_remove_keeps_a_folder_whole_and_names_it(tmp_path, caplog):
+    (tmp_path / "folder").mkdir()
+    (tmp_path / "folder" / "data").write_bytes(DATA)
+    async with Node("memory://remove", content=tmp_path / "store") as node:
+        file, folder = await node.content.put(DATA), await node.content.put(tmp_path / "folder")
+        await node.content.remove(file)
+        assert f"as a part of {folder}" in caplog.text
+        async with node.content.open(f"{folder}/data") as reader:
+            assert await reader.read() == DATA
+        with pytest.raises(ContentNotFound, match=f"only as a part of {folder}"):
+            await node.content.remove(file)
