@@ -14,6 +14,7 @@ from google.protobuf.descriptor import Descriptor, FileDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from agentbus.errors import AgentNotFound, ConfigurationError, SchemaMismatch
+from agentbus.messaging.json_names import with_strict_times
 
 from .arguments import read_json
 from .failures import UsageError
@@ -142,8 +143,9 @@ class KnownTypes:
         try:
             if value in _NO_FIELDS and not full_name.startswith("google.protobuf."):
                 raise TypeError("a message is an object")
-            return json_format.ParseDict(value, message, descriptor_pool=pool, max_recursion_depth=MAX_DEPTH)
-        except (json_format.ParseError, TypeError, ValueError, AttributeError) as error:
+            strict = with_strict_times(cast("Descriptor", message.DESCRIPTOR), value)
+            return json_format.ParseDict(strict, message, descriptor_pool=pool, max_recursion_depth=MAX_DEPTH)
+        except (json_format.ParseError, TypeError, ValueError, AttributeError, RecursionError) as error:
             write = example(cast("Descriptor", message.DESCRIPTOR), value)
             raise UsageError(f"not of type {full_name}: {str(error).rstrip('.')}: write {write}") from None
 

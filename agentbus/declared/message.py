@@ -20,6 +20,7 @@ from google.protobuf.message_factory import GetMessageClass
 from google.protobuf.reflection import GeneratedProtocolMessageType
 
 from ..errors import DefinitionError
+from ._default_package import unreported
 from .access import KEPT, access
 from .draft import drafted
 from .fields import field
@@ -71,8 +72,9 @@ else:
                 room: str
                 celsius: float = 0.0
 
-        The class statement makes a protobuf class, ``climate.Reading`` here. Without `package`, the package is the name
-        of the file.
+        The class statement makes a protobuf class, ``climate.Reading`` here. Always give `package`. Without it, the
+        package is the name of the file, so moving the class renames the type. The first use of such a type over NATS
+        logs a warning.
         """
 
 
@@ -83,6 +85,7 @@ def declared() -> Mapping[str, type[ProtobufMessage]]:
 
 def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: FrameType) -> type[ProtobufMessage]:
     module: str = body["__module__"]
+    by_default = package is None
     package = _package_of(module) if package is None else package
     full_name = f"{package}.{name}" if package else name
     draft = drafted(name, package, body, frame)
@@ -109,6 +112,8 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
         for entry in descriptor.nested_types:  # the protobuf that is written in Python looks for the classes of maps
             GetMessageClass(entry)
     _declared[full_name] = description, made
+    if by_default:
+        unreported.add(full_name)
     return made
 
 

@@ -1,4 +1,4 @@
-"""Misspelt names in JSON. Pure.
+"""Misspelt names and loosely written times in JSON. Pure.
 
 protobuf's JSON mapping ignores an unknown field, because a newer client may send it. If its name resembles that of a
 field that is missing, it is most likely a misspelling, and ignoring it would change what the message says. Unknown
@@ -7,14 +7,19 @@ values of enums are ignored, too, and have no such excuse.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 
-from google.protobuf import descriptor_pool
+from google.protobuf import descriptor_pool, json_format
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
+from google.protobuf.message import Message
 
+from ..declared._descriptors import TIMESTAMP, is_repeated, map_fields
+from ..declared._times import rfc3339
 from ..errors import SchemaMismatch
 
 SHORTEST = 4
@@ -38,6 +43,63 @@ def check_names(kind: Descriptor, value: Any) -> None:
         check_names(inner, value["value"] if _has_own_json(inner) else value)
     elif not _has_own_json(kind):
         _check_fields(kind, value)
+
+
+def with_strict_times(kind: Descriptor, value: Any, path: str = "") -> Any:
+    """Return a copy of a JSON value whose times have the form that protobuf parses.
+
+    Values of the wrong shape stay as they are, for protobuf to report.
+
+    Raises:
+        ValueError: a time has no zone or is not a time. The error names the field.
+    """
+    path = path or kind.name
+    if kind.full_name == TIMESTAMP and isinstance(value, str):
+        try:
+            return rfc3339(value)
+        except ValueError as error:
+            raise ValueError(f"{path}: {error}") from None
+    if _has_own_json(kind) or not isinstance(value, dict):
+        return value
+    copy = dict(cast("dict[str, Any]", value))
+    for field in kind.fields:
+        for name in {field.name, field.json_name}:
+            if name in copy:
+                copy[name] = _field_with_strict_times(field, copy[name], f"{path}.{field.name}")
+    return copy
+
+
+def _field_with_strict_times(field: FieldDescriptor, value: Any, path: str) -> Any:
+    entry = map_fields(field)
+    kind: Descriptor | None = (entry[1] if entry else field).message_type
+    if kind is None:
+        return value
+    if not is_repeated(field):
+        return with_strict_times(kind, value, path)
+    if entry and isinstance(value, dict):
+        members = cast("dict[str, Any]", value).items()
+        return {key: with_strict_times(kind, item, f"{path}[{key[:60]!r}]") for key, item in members}
+    if not entry and isinstance(value, list):
+        items = enumerate(cast("list[Any]", value))
+        return [with_strict_times(kind, item, f"{path}[{index}]") for index, item in items]
+    return cast("Any", value)
+
+
+def parse_with_loose_times(message: Message, body: bytes) -> None:
+    """Parse JSON into the message, ignoring unknown fields. Raises what protobuf and `with_strict_times` raise."""
+    parse = partial(json_format.Parse, message=message, ignore_unknown_fields=True, max_recursion_depth=64)
+    try:
+        parse(body)
+    except json_format.ParseError as error:
+        try:
+            value = json.loads(body)
+        except ValueError:
+            raise error from None
+        strict = with_strict_times(cast("Descriptor", message.DESCRIPTOR), value)
+        if strict == value:
+            raise
+        message.Clear()
+        parse(json.dumps(strict))
 
 
 def _has_own_json(kind: Descriptor) -> bool:
