@@ -33,14 +33,16 @@ CUT = "the CAR file is cut short: get all of it again. The blocks before are sou
 
 def write_header(roots: Sequence[Cid]) -> bytes:
     """What a CAR file begins with."""
-    links = b"".join([b"\xd8\x2a\x58\x25\x00" + root.to_bytes() for root in roots])
+    addresses = [root.as_written() for root in roots]
+    links = b"".join([b"\xd8\x2a%b\x00%b" % (_cbor_head(2, 1 + len(address)), address) for address in addresses])
     header = b"\xa2\x65roots%b%b\x67version\x01" % (_cbor_head(4, len(roots)), links)
     return write_number(len(header)) + header
 
 
 def frame(cid: Cid, data: Buffer) -> bytes:
-    """A block as it stands in a CAR file."""
-    return b"%b%b%b" % (write_number(36 + len(data)), cid.to_bytes(), data)
+    """A block as it stands in a CAR file, under its address in the version in which that was read."""
+    address = cid.as_written()
+    return b"%b%b%b" % (write_number(len(address) + len(data)), address, data)
 
 
 def read_car(stream: Readable) -> tuple[tuple[Cid, ...], Iterator[tuple[Cid, bytes]]]:

@@ -11,13 +11,10 @@ from __future__ import annotations
 import re
 from base64 import b32encode
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from ..errors import ContentInvalid
-
-if TYPE_CHECKING:
-    from typing import Self
 
 Buffer = bytes | bytearray | memoryview
 
@@ -52,7 +49,7 @@ class Cid(NamedTuple):
     """SHA-256 of the block: 32 bytes."""
 
     @classmethod
-    def parse(cls, text: str) -> Self:
+    def parse(cls, text: str) -> Cid:
         """Reads an address as people paste it: a CID, ``ipfs://...``, ``/ipfs/...`` or the URL of a gateway.
 
         Raises:
@@ -62,16 +59,16 @@ class Cid(NamedTuple):
         if path:
             inner = "/".join(path)
             raise ContentInvalid(f"{shown(text)} names {shown(inner)} in a folder: give the address alone, {cid}")
-        return cls(*cid)
+        return cid
 
     @classmethod
-    def read(cls, data: Buffer, at: int = 0) -> tuple[Self, int]:
+    def read(cls, data: Buffer, at: int = 0) -> tuple[Cid, int]:
         """An address in its binary form, and where it ends.
 
         Raises:
             ContentInvalid: it is cut short, or of a codec or hash function that agentbus does not read.
         """
-        codec = DAG_PB
+        codec, version = DAG_PB, 0
         if data[at : at + 2] != SHA2_256:  # else it is of version 0, which is the hash alone
             version, at = read_number(data, at)
             if version != 1:
@@ -85,17 +82,34 @@ class Cid(NamedTuple):
             raise ContentInvalid("an address with another hash than SHA-256: add the content anew with SHA-256")
         if len(data) < end:
             raise ContentInvalid("an address that is cut short: copy all of it")
-        return cls(codec, bytes(data[at + 2 : end])), end
+        return (Cid if version else CidV0)(codec, bytes(data[at + 2 : end])), end
 
     def to_bytes(self) -> bytes:
         """The binary form of version 1: 36 bytes."""
         return b"\x01%c\x12\x20%b" % (self.codec, self.digest)
+
+    def as_written(self) -> bytes:
+        """The binary form in the version in which the address was read."""
+        return self.to_bytes()
 
     def __str__(self) -> str:
         return "b" + b32encode(self.to_bytes()).decode().rstrip("=").lower()
 
     def __repr__(self) -> str:
         return f"Cid({self})"
+
+
+class CidV0(Cid):
+    """An address that was read in version 0 (``Qm...``). It is equal to the same address in version 1.
+
+    Some programs look up a block in an archive by the exact bytes of a link, so archives must keep the version.
+    """
+
+    __slots__ = ()
+
+    def as_written(self) -> bytes:
+        """The binary form of version 0: 34 bytes."""
+        return SHA2_256 + self.digest
 
 
 def cid_of(codec: int, data: Buffer) -> Cid:

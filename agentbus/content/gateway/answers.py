@@ -45,7 +45,8 @@ def answer(blocks: PublicBlocks, asked: Asked) -> Answer:
     """
     if not asked.car:
         return _block(blocks, asked)
-    variant = f"{asked.scope}.{asked.span}.{asked.dups}.{'/'.join(asked.path)}"
+    written = asked.root.as_written().hex() if asked.root else ""  # the CID version changes the bytes of the answer
+    variant = f"{written}.{asked.scope}.{asked.span}.{asked.dups}.{'/'.join(asked.path)}"
     etag = f"{asked.scope}.{asked.root or PROBE}.{sha256(variant.encode()).hexdigest()[:16]}.car"
     headers = _headers(asked, f"{CAR_TYPE}; version=1; order=dfs; dups={'y' if asked.dups else 'n'}")
     if asked.root is None:

@@ -116,8 +116,8 @@ def _node(cid: Cid, block: bytes) -> Node:
 def walk(blocks: PublicBlocks, found: Found, scope: Scope, *, dups: bool) -> Iterator[tuple[Cid, bytes]]:
     """The blocks of an answer, parents before children and in the order of their links.
 
-    Without `dups`, each block comes once. A subtree that was seen whole is then not entered again, so that a file of a
-    terabyte of zeros is as quickly read as it is sent.
+    Without `dups`, each block comes once for each CID version in which it is linked. A subtree that was seen whole is
+    then not entered again, so that a file of a terabyte of zeros is as quickly read as it is sent.
 
     Raises:
         ContentInvalid: a block is missing, not public or damaged.
@@ -173,7 +173,7 @@ class _Noted:
 
     def first(self, cid: Cid, what: str) -> bool:
         """Notes what happened to a block. Returns False if that had been noted."""
-        key = b"%b%c%b" % (cid.digest, cid.codec, what.encode())
+        key = cid.as_written() + what.encode()
         if key in self._some:
             return False
         if len(self._some) < MOST_IN_MEMORY:
