@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
 from pathlib import PurePath
 from typing import Protocol, runtime_checkable
 
-from .cid import Cid
+from ..errors import ContentFailed
+from .cid import RAW, Cid, parse_path
+from .dag import Kind, read_node
+from .files import FileWalk
+from .groups import lock_of
 from .provenance.claims import Signer, stated
 from .provenance.statement import Origin
 
@@ -47,6 +52,8 @@ def origin_of(
     realm: str,
     made_us: int,
     attester: Attester | None,
+    get: Callable[[Cid], bytes | None] | None = None,
+    folders: Sequence[Cid] = (),
 ) -> bytes:
     """The statement that goes with content: who has added it, when, with which program, and from what.
 
@@ -54,6 +61,8 @@ def origin_of(
         made_from: its inputs.
         agent: who has added it; empty: the node itself.
         attester: the node's identity; None: it has none, and the statement is not signed.
+        get: reads the blocks of the content, so that the statement of a file contains its SHA-256.
+        folders: the result of `folders_of`.
 
     Raises:
         ContentInvalid: these are too many.
@@ -61,6 +70,8 @@ def origin_of(
     origin = Origin(
         cid=root,
         made_from=tuple(dict.fromkeys(made_from)),
+        sha256="" if get is None else _file_hash(root, get),
+        folders=tuple(folders),
         program=PurePath(sys.argv[0]).name,
         agent=agent,
         node=node,
@@ -69,3 +80,26 @@ def origin_of(
         enrolment=attester.enrolment if attester is not None else b"",
     )
     return stated(origin, attester)
+
+
+def folders_of(made_from: str | Iterable[str]) -> tuple[Cid, ...]:
+    """The folders of the inputs that are named by a path, such as ``FOLDER/train.csv``."""
+    paths = map(parse_path, (made_from,) if isinstance(made_from, str) else made_from)
+    return tuple(dict.fromkeys(folder for folder, names in paths if names))
+
+
+def _file_hash(root: Cid, get: Callable[[Cid], bytes | None]) -> str:
+    """The SHA-256 of a file of several blocks. Empty for a folder, and for an encrypted file, whose hash would let
+    anybody confirm a guess of its content."""
+
+    def block(cid: Cid) -> bytes:
+        if (data := get(cid)) is None:
+            raise ContentFailed(f"block {cid} was removed or damaged while {root} was added. Add the content again")
+        return data
+
+    if root.codec == RAW or (node := read_node(root, block(root))).kind != Kind.FILE or lock_of(node) is not None:
+        return ""
+    walk, digest = FileWalk(root), sha256()
+    while (wanted := walk.wanted) is not None:
+        digest.update(walk.take(block(wanted)))
+    return digest.hexdigest()

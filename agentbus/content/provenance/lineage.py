@@ -48,9 +48,14 @@ class Lineage:
     def after(self, place: int) -> Iterator[int]:
         """The places in `steps` of those that are one step further than the one at `place`."""
         cid, claim = self.steps[place]
-        inputs = () if claim is None else dict.fromkeys(claim.origin.made_from)
+        inputs = () if claim is None else dict.fromkeys(_inputs(claim))
         for each in inputs if self._to_sources else (cid,):
             yield from self._linked.get(each, ())
+
+
+def _inputs(claim: Claim) -> tuple[Cid, ...]:
+    """The folder of an input counts as a source, because statements are about the folder and not about its files."""
+    return *claim.origin.made_from, *claim.origin.folders
 
 
 def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[Claim]], *, limit: int = MAX_STEPS) -> Lineage:
@@ -74,25 +79,29 @@ def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[Claim]], *, limit: int
     look_up(cid)
     starts = len(steps)
     for _, claim in steps:  # which grows meanwhile
-        for each in () if claim is None else claim.origin.made_from:
+        for each in () if claim is None else _inputs(claim):
             if len(steps) >= limit and each not in about:
                 return Lineage(steps, starts, False, about, True)
             look_up(each)
     return Lineage(steps, starts, True, about, True)
 
 
-def made_from(cid: Cid, statements: Iterable[Claim]) -> Lineage:
+def made_from(cid: Cid, statements: Iterable[Claim], related: Callable[[Cid], Iterable[Cid]] = lambda _: ()) -> Lineage:
     """Everything that was made from an artifact, by these statements. None is left out.
 
     Args:
         cid: the artifact, for example an input that has turned out to be bad.
         statements: all that are known, about any artifact.
+        related: the inputs that count as a use of an artifact, such as the folders that contain it.
     """
     uses: dict[Cid, list[Claim]] = {}
+    uses_part: dict[Cid, list[Claim]] = {}
     steps: list[Step] = []
     for claim in dict.fromkeys(statements):
         for each in dict.fromkeys(claim.origin.made_from):
             uses.setdefault(each, []).append(claim)
+        for each in claim.origin.folders:
+            uses_part.setdefault(each, []).append(claim)
         if claim.origin.cid == cid:
             steps.append(Step(cid, claim))
     steps = steps or [Step(cid, None)]
@@ -103,7 +112,10 @@ def made_from(cid: Cid, statements: Iterable[Claim]) -> Lineage:
         if made in linked:
             continue
         linked[made] = []
-        for claim in uses.get(made, ()):
+        found = {id(claim): claim for claim in (*uses.get(made, ()), *uses_part.get(made, ()))}
+        for each in related(made):  # a folder that was made from one of its own files is not its own result
+            found |= {id(claim): claim for claim in uses.get(each, ()) if claim.origin.cid != made}
+        for claim in found.values():
             if id(claim) not in places:
                 places[id(claim)] = len(steps)
                 steps.append(Step(claim.origin.cid, claim))

@@ -5,16 +5,15 @@ field                                       content
 ==========================================  =========================================================
 ``subject``                                 the artifact
 ``buildDefinition.externalParameters``      ``program``
-``buildDefinition.internalParameters``      ``agent``
+``buildDefinition.internalParameters``      ``agent``, and ``folders`` if inputs were named by paths
 ``buildDefinition.resolvedDependencies``    the inputs
 ``runDetails.builder.id``                   ``agentbus:REALM/NODE``
 ``runDetails.builder.builderDependencies``  the node's enrolment, which shows whose key has signed
 ``runDetails.metadata.finishedOn``          the time
 ==========================================  =========================================================
 
-Artifacts and inputs have the URI ``ipfs://CID``. Their ``sha256`` is the hash in the CID, that of the content's first
-block. For a file of a single raw block this is the hash of the file; for others ``ipfs block get CID | sha256sum``
-gives it.
+Artifacts and inputs have the URI ``ipfs://CID``. The ``sha256`` of an artifact that is an unencrypted file is the hash
+of the file. For folders, encrypted content and inputs it is the hash in the CID, which is the hash of the root block.
 
 Reference: https://github.com/in-toto/attestation (spec/v1: statement.md, resource_descriptor.md, digest_set.md,
 field_types.md); https://github.com/slsa-framework/slsa (docs/spec/v1.0/provenance.md)
@@ -25,13 +24,14 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64encode
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from ...errors import ContentInvalid, SubjectError
 from ...subjects import check_name
-from ..cid import DAG_PB, RAW, Cid, shown
+from ..cid import RAW, Cid, shown
 from .envelope import AGAIN, read_base64, read_json
 
 STATEMENT_TYPE = "https://in-toto.io/Statement/v1"
@@ -40,6 +40,8 @@ BUILD_TYPE = "agentbus:content/put/v1"
 BUILDER = "agentbus:"
 ENROLMENT = "enrolment"
 MAX_INPUTS = 1000
+MAX_FOLDERS = 200
+"""Folders of inputs that a statement names. With more, a statement of `MAX_INPUTS` would not fit its envelope."""
 MAX_PROGRAM = 1000
 """Characters; the rest is cut off."""
 MAX_NAME = 255
@@ -59,6 +61,8 @@ class Origin:
         node, realm: where.
         made_us: when, in microseconds since 1970.
         enrolment: the node's signed enrolment; empty: it has none.
+        sha256: the hash of the file in hexadecimal; empty if the statement has only the hash in the address.
+        folders: the folders through which inputs were named, as in ``FOLDER/train.csv``.
     """
 
     cid: Cid
@@ -69,6 +73,8 @@ class Origin:
     realm: str
     made_us: int
     enrolment: bytes = field(default=b"", repr=False)
+    sha256: str = ""
+    folders: tuple[Cid, ...] = ()
 
     @property
     def made_at(self) -> datetime:
@@ -85,15 +91,16 @@ def encode_statement(origin: Origin) -> bytes:
         )
     program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # file names may hold half characters
     enrolment = [{"name": ENROLMENT, "content": b64encode(origin.enrolment).decode()}] if origin.enrolment else []
+    folders = {"folders": [f"ipfs://{cid}" for cid in origin.folders[:MAX_FOLDERS]]} if origin.folders else {}
     told = {
         "_type": STATEMENT_TYPE,
-        "subject": [_descriptor(origin.cid)],
+        "subject": [_descriptor(origin.cid, origin.sha256)],
         "predicateType": PREDICATE_TYPE,
         "predicate": {
             "buildDefinition": {
                 "buildType": BUILD_TYPE,
                 "externalParameters": {"program": program},
-                "internalParameters": {"agent": origin.agent},
+                "internalParameters": {"agent": origin.agent, **folders},
                 "resolvedDependencies": [_descriptor(cid) for cid in origin.made_from],
             },
             "runDetails": {
@@ -122,7 +129,7 @@ def decode_statement(payload: bytes) -> Origin:
                 "buildDefinition": {
                     "buildType": str(build),
                     "externalParameters": {"program": str(program)},
-                    "internalParameters": {"agent": str(agent)},
+                    "internalParameters": {"agent": str(agent), **parameters},
                     "resolvedDependencies": [*inputs],
                 },
                 "runDetails": {
@@ -137,9 +144,12 @@ def decode_statement(payload: bytes) -> Origin:
             and len(program) <= MAX_PROGRAM
         ):
             realm, _, node = builder.removeprefix(BUILDER).partition("/")
+            cid, sha256 = _artifact(subject)
             return Origin(
-                cid=_cid(subject),
-                made_from=tuple(map(_cid, inputs)),
+                cid=cid,
+                sha256=sha256,
+                folders=_folders(parameters.get("folders")),
+                made_from=tuple(_artifact(each)[0] for each in inputs),
                 program=program,
                 agent=_name(agent, "agent") if agent else "",
                 node=_name(node, "node"),
@@ -154,17 +164,34 @@ def decode_statement(payload: bytes) -> Origin:
             )
 
 
-def _descriptor(cid: Cid) -> dict[str, Any]:
-    return {"uri": f"ipfs://{cid}", "digest": {"sha256": cid.digest.hex()}}
+def _descriptor(cid: Cid, sha256: str = "") -> dict[str, Any]:
+    return {"uri": f"ipfs://{cid}", "digest": {"sha256": sha256 or cid.digest.hex()}}
 
 
-def _cid(told: Any) -> Cid:
+def _address(uri: object) -> Cid:
+    with suppress(ContentInvalid):
+        if isinstance(uri, str) and uri == f"ipfs://{(cid := Cid.parse(uri))}":
+            return cid
+    raise ContentInvalid(f"a statement has the invalid address {shown(str(uri))}. {AGAIN}")
+
+
+def _folders(told: Any) -> tuple[Cid, ...]:
+    match told:
+        case [*uris]:
+            return tuple(map(_address, uris[:MAX_FOLDERS]))
+        case _:
+            return ()
+
+
+def _artifact(told: Any) -> tuple[Cid, str]:
+    """The address, and the hash if it differs from the hash in the address."""
     match told:
         case {"uri": str(uri), "digest": {"sha256": str(sha256)}} if DIGEST.fullmatch(sha256):
-            for codec in (RAW, DAG_PB):
-                cid = Cid(codec, bytes.fromhex(sha256))
-                if uri == f"ipfs://{cid}":  # other tools go by the hash alone
-                    return cid
+            cid = _address(uri)
+            if sha256 == cid.digest.hex():
+                return cid, ""
+            if cid.codec != RAW:  # the address of a raw block is the hash of the file
+                return cid, sha256
             raise ContentInvalid(f"a statement with the address {shown(uri)} and the hash of something else. {AGAIN}")
         case _:
             raise ContentInvalid(f"a statement with an artifact that has no address or no sha256. {AGAIN}")
