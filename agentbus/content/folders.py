@@ -105,6 +105,10 @@ class FolderWalk:
         """The block that `take` needs next."""
         return self._left[-1].cid if self._left else None
 
+    def upcoming(self, count: int) -> list[Cid]:
+        """`wanted` and some blocks that are needed after it, so that they can be fetched together."""
+        return [shard.cid for shard in self._left[: -count - 1 : -1]]
+
     def take(self, block: Buffer) -> list[Link]:
         """The entries in this block.
 

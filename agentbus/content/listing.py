@@ -13,8 +13,9 @@ from .folders import FolderWalk
 
 Block = Callable[[Cid], Awaitable[bytes]]
 """Gets a block."""
-AT_ONCE = 16
-"""Entries of a folder that are looked at together."""
+AT_ONCE = 64
+"""Blocks that are requested together."""
+KINDS = {Kind.FOLDER: "folder", Kind.SHARD: "folder", Kind.SYMLINK: "link"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +38,12 @@ class Entry:
 async def entries(folder: Cid, block: Block) -> Sequence[Entry]:
     """All of a folder, by name."""
     found = sorted([link async for link in _links(folder, block)])
-    kinds: list[str] = []
-    for start in range(0, len(found), AT_ONCE):
-        several = found[start : start + AT_ONCE]
-        kinds += await asyncio.gather(*(_kind_of(link.cid, block) for link in several))
-    return [Entry(link.name, str(link.cid), link.size, kind) for link, kind in zip(found, kinds, strict=True)]
+    nodes = list(dict.fromkeys(link.cid for link in found if link.cid.codec != RAW))  # a raw block is always a file
+    kinds: dict[Cid, str] = {}
+    for start in range(0, len(nodes), AT_ONCE):
+        for cid, data in (await _several(nodes[start : start + AT_ONCE], block)).items():
+            kinds[cid] = KINDS.get(read_node(cid, data).kind, "file")
+    return [Entry(link.name, str(link.cid), link.size, kinds.get(link.cid, "file")) for link in found]
 
 
 async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
@@ -56,13 +58,19 @@ async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
 
 async def _links(folder: Cid, block: Block, name: str | None = None) -> AsyncIterator[Link]:
     walk = FolderWalk(folder, name)
+    ahead: dict[Cid, bytes] = {}
     while (wanted := walk.wanted) is not None:
-        for link in walk.take(await block(wanted)):
+        if wanted not in ahead:
+            ahead |= await _several([cid for cid in walk.upcoming(AT_ONCE) if cid not in ahead], block)
+        for link in walk.take(ahead.pop(wanted)):
             yield link
 
 
-async def _kind_of(cid: Cid, block: Block) -> str:
-    if cid.codec == RAW:
-        return "file"
-    kind = read_node(cid, await block(cid)).kind
-    return {Kind.FOLDER: "folder", Kind.SHARD: "folder", Kind.SYMLINK: "link"}.get(kind, "file")
+async def _several(cids: Sequence[Cid], block: Block) -> dict[Cid, bytes]:
+    """Gets blocks concurrently. After an error, none of the requests goes on."""
+    requests = [asyncio.ensure_future(block(cid)) for cid in cids]
+    try:
+        return dict(zip(cids, await asyncio.gather(*requests), strict=True))
+    finally:
+        for request in requests:
+            request.cancel()
