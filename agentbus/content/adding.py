@@ -7,16 +7,19 @@ import os
 import threading
 from collections.abc import AsyncIterable, Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
 
-from ..errors import ContentFailed, ContentNotFound
+from ..errors import ConfigurationError, ContentFailed, ContentNotFound
+from ._links import Selection
 from .cid import RAW, Buffer, Cid
 from .dag import Link, links
 from .files import FileBuilder
 from .groups import Hosted, sealer_for
 from .hashing import add_folder, add_path, check_unchanged, file_status
+from .own_thread import in_own_thread
 from .sealed import KEY_BYTES, SealedBuilder, Sealer
 from .settings import REPLICATED
 from .store import BlockStore, Tree
@@ -92,13 +95,15 @@ class Addition:
         """Makes the blocks of a file."""
         return FileBuilder(self.write) if self._sealer is None else self._sealer.builder()
 
-    def path(self, path: Path, *, hidden: bool, progress: Callable[[int], None]) -> Link:
+    def path(
+        self, path: Path, *, hidden: bool, progress: Callable[[int], None], selection: Selection | None = None
+    ) -> Link:
         """Makes the blocks of a file or folder. See `add_path`."""
         if self._sealer is None:
-            return add_path(path, self.write, hidden=hidden, progress=progress)
+            return add_path(path, self.write, hidden=hidden, progress=progress, selection=selection)
         if not path.is_dir():
             return self._sealed_file(path, progress)
-        return add_folder(path, self.write, hidden, lambda file: self._sealed_file(file, progress))
+        return add_folder(path, self.write, hidden, lambda file: self._sealed_file(file, progress), selection)
 
     def _sealed_file(self, path: Path, progress: Callable[[int], None]) -> Link:
         builder, found = self.builder(), file_status(path)
@@ -119,15 +124,15 @@ class Addition:
         return root.cid
 
 
-def blocks(root: Cid, get: Callable[[Cid], Buffer]) -> Iterator[Cid]:
+def blocks(root: Cid, get: Callable[[Cid], Buffer], *, versions: bool = False) -> Iterator[Cid]:
     """The addresses of all blocks of some content, each once, parents before children. `get` is only asked for blocks
-    with links."""
-    seen: set[Cid] = set()
+    with links. With `versions`, a block that is linked in both CID versions comes once for each version."""
+    seen: set[Cid | bytes] = set()
     left = [root]
     while left:
         cid = left.pop()
-        if cid not in seen:
-            seen.add(cid)
+        if (key := cid.as_written() if versions else cid) not in seen:
+            seen.add(key)
             yield cid
             if cid.codec != RAW:
                 left += [link.cid for link in reversed(links(cid, get(cid)))]
@@ -170,53 +175,115 @@ def pin(store: BlockStore, root: Cid, realm: str) -> None:
         keep(store, replace(tree, id=0, root=root, pinned=True, name="", origin=b"", expires_us=0))
 
 
-def add(addition: Addition, source: Path | Buffer | IO[bytes], progress: Progress, *, hidden: bool = False) -> Cid:
+def add(
+    addition: Addition,
+    source: Path | Buffer | IO[bytes],
+    progress: Progress,
+    *,
+    hidden: bool = False,
+    selection: Selection | None = None,
+) -> Cid:
     """Adds a file, a folder, bytes or an open file.
 
     Args:
         hidden: with the files of a folder whose names begin with a dot.
+        selection: which entries of a folder are added. It takes the place of `hidden`.
 
     Raises:
         ContentStoreFull, ContentInvalid, ContentFailed, OSError: see `Content.put`.
     """
-    done = 0
+    with addition:
+        add_files = partial(addition.path, hidden=hidden, selection=selection)
+        return addition.finish(
+            _read(source, progress, addition.builder, lambda path, read: add_files(path, progress=read))
+        )
+
+
+def address(source: Path | Buffer | IO[bytes], selection: Selection, progress: Progress) -> Cid:
+    """The address that `add` would return. Nothing is stored."""
+    return _read(
+        source, progress, FileBuilder, lambda path, read: add_path(path, progress=read, selection=selection)
+    ).cid
+
+
+async def address_of(
+    source: Path | Buffer | AsyncIterable[bytes] | IO[bytes],
+    selection: Selection,
+    progress: Progress,
+    *,
+    group: str | None = None,
+) -> Cid:
+    """Runs `address` in a thread, for any source of `Content.put`. Raises `ConfigurationError` for a `group`."""
+    if group:
+        raise ConfigurationError(
+            "only_hash cannot be combined with group, because each encryption has a new address. Leave one out"
+        )
+    if isinstance(source, AsyncIterable):
+        builder = FileBuilder()
+        await _read_stream(source, builder, progress)
+        return (await asyncio.to_thread(builder.finish)).cid
+    cancelled = threading.Event()
+
+    def report(done: int, total: int) -> None:
+        if cancelled.is_set():
+            raise ContentFailed("hashing was cancelled")
+        progress(done, total)
+
+    work = partial(address, source, selection, report)
+    try:
+        if isinstance(source, (Path, Buffer)):
+            return await asyncio.to_thread(work)
+        return await in_own_thread(work, "agentbus: hash a stream")
+    finally:
+        cancelled.set()
+
+
+def _read(
+    source: Path | Buffer | IO[bytes],
+    progress: Progress,
+    new_builder: Callable[[], FileBuilder | SealedBuilder],
+    add_files: Callable[[Path, Callable[[int], None]], Link],
+) -> Link:
+    done = total = 0
 
     def read(size: int) -> None:
         nonlocal done
         done += size
         progress(done, total)
 
-    with addition:
-        if isinstance(source, Path):
-            total = source.stat().st_size if source.is_file() else 0
-            return addition.finish(addition.path(source, hidden=hidden, progress=read))
-        builder = addition.builder()
-        if isinstance(source, Buffer):
-            view = memoryview(source).cast("B")
-            total = len(view)
-            for at in range(0, total, PART):
-                builder.add(view[at : at + PART])
-                read(min(PART, total - at))
-            return addition.finish(builder.finish())
-        total = 0
-        while data := source.read(PART):
-            builder.add(data)
-            read(len(data))
-        return addition.finish(builder.finish())
+    if isinstance(source, Path):
+        total = source.stat().st_size if source.is_file() else 0
+        return add_files(source, read)
+    builder = new_builder()
+    if isinstance(source, Buffer):
+        view = memoryview(source).cast("B")
+        total = len(view)
+        for at in range(0, total, PART):
+            builder.add(view[at : at + PART])
+            read(min(PART, total - at))
+        return builder.finish()
+    while data := source.read(PART):
+        builder.add(data)
+        read(len(data))
+    return builder.finish()
+
+
+async def _read_stream(source: AsyncIterable[bytes], builder: FileBuilder | SealedBuilder, progress: Progress) -> None:
+    waiting = bytearray()
+    async for data in source:
+        waiting += data
+        if len(waiting) >= PART:
+            part, waiting = waiting, bytearray()
+            await asyncio.to_thread(builder.add, part)
+            progress(builder.size, 0)
+    await asyncio.to_thread(builder.add, waiting)
 
 
 async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress: Progress) -> Cid:
     """Adds what comes. Raises as `add`, and what the stream raises."""
     builder = addition.builder()
-    waiting = bytearray()
     try:
-        async for data in source:
-            waiting += data
-            if len(waiting) >= PART:
-                part, waiting = waiting, bytearray()
-                await asyncio.to_thread(builder.add, part)
-                progress(builder.size, 0)
-        await asyncio.to_thread(builder.add, waiting)
+        await _read_stream(source, builder, progress)
         return await asyncio.to_thread(lambda: addition.finish(builder.finish()))
     finally:
         await asyncio.shield(asyncio.to_thread(addition.__exit__, None, None, None))

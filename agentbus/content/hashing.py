@@ -16,9 +16,10 @@ from stat import S_ISREG
 from typing import TYPE_CHECKING
 
 from ..errors import ContentFailed, ContentInvalid
+from ._folder_scan import FolderScan
+from ._links import Selection
 from .cid import RAW, Cid, cid_of
 from .files import CHUNK, FileBuilder, Write, ignore
-from .folders import build_folder, build_symlink
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -44,17 +45,20 @@ def add_path(
     hidden: bool = False,
     threads: int = 2,
     progress: Progress = lambda _: None,
+    selection: Selection | None = None,
 ) -> Link:
-    """Makes the blocks of a file or folder. Symbolic links in a folder stay links. If `path` is one, it is followed.
+    """Makes the blocks of a file or folder. If `path` itself is a symbolic link, it is followed.
 
     Args:
         write: gets each block, children before parents. Several threads call it at once.
         hidden: with the files and folders below `path` whose names begin with a dot.
         threads: that hash a large file.
         progress: gets the bytes of each part of a file once they are read. It is called in the calling thread.
+        selection: which entries of a folder are added. It takes the place of `hidden`.
 
     Raises:
-        ContentInvalid: something is neither a file, folder nor link, or its name is no Unicode text.
+        ContentInvalid: something is neither a file, folder nor link, its name is no Unicode text, or a followed link
+            is broken or part of a cycle.
         ContentFailed: a file changed while it was read.
         OSError: something can't be read.
     """
@@ -63,35 +67,15 @@ def add_path(
         root = Path(path)
         if not root.is_dir():
             return _file(root, write, pool, threads, progress)
-        return add_folder(root, write, hidden, lambda file: _file(file, write, pool, threads, progress))
+        add_file = partial(_file, write=write, pool=pool, threads=threads, progress=progress)
+        return add_folder(root, write, hidden, add_file, selection)
 
 
-def add_folder(root: Path, write: Write, hidden: bool, add_file: Callable[[Path], Link]) -> Link:
-    """Makes the blocks of a folder, and has `add_file` make those of each file in it. Raises as `add_path`."""
-    # Folders may be nested more deeply than functions: `open_folders` leads from the root to the one at work.
-    open_folders: list[tuple[str, Iterator[os.DirEntry[str]], list[Link]]] = [("", _entries(root, hidden), [])]
-    while True:
-        name, entries, found = open_folders[-1]
-        for entry in entries:
-            if entry.is_symlink():
-                link = build_symlink(os.readlink(entry.path), write)
-            elif entry.is_dir():
-                open_folders.append((entry.name, _entries(entry.path, hidden), []))
-                break
-            else:
-                link = add_file(Path(entry.path))
-            found.append(link._replace(name=entry.name))
-        else:
-            link = build_folder(found, write)
-            open_folders.pop()
-            if not open_folders:
-                return link
-            open_folders[-1][2].append(link._replace(name=name))
-
-
-def _entries(folder: str | Path, hidden: bool) -> Iterator[os.DirEntry[str]]:
-    with os.scandir(folder) as entries:
-        return iter([entry for entry in entries if hidden or not entry.name.startswith(".")])
+def add_folder(
+    root: Path, write: Write, hidden: bool, add_file: Callable[[Path], Link], selection: Selection | None = None
+) -> Link:
+    """Makes the blocks of a folder, and has `add_file` make those of each file in it. See `add_path`."""
+    return FolderScan(write, selection or Selection(hidden=hidden), add_file).run(root)
 
 
 def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: int, progress: Progress) -> Link:

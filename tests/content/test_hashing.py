@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from agentbus.content._links import Selection
 from agentbus.content.cid import Buffer, Cid
 from agentbus.content.dag import Kind, read_node
 from agentbus.content.files import CHUNK, FileBuilder
@@ -38,11 +39,12 @@ def test_a_folder_is_added_without_hidden_files_and_with_its_links(tmp_path: Pat
     (tmp_path / "link").symlink_to("/nowhere")
     (tmp_path / "up").symlink_to("..")
     blocks = Blocks()
-    entries = {link.name: link.cid for link in read_folder(add_path(tmp_path, blocks.write).cid, blocks.get_checked)}
+    root = add_path(tmp_path, blocks.write, selection=Selection(links="keep")).cid
+    entries = {link.name: link.cid for link in read_folder(root, blocks.get_checked)}
     kinds = {name: read_node(cid, blocks[cid]).kind for name, cid in entries.items()}
     assert kinds == {"empty": Kind.FOLDER, "file": Kind.RAW, "link": Kind.SYMLINK, "up": Kind.SYMLINK}
     root = add_path(tmp_path, blocks.write, hidden=True).cid
-    assert {link.name for link in read_folder(root, blocks.get_checked)} == {*entries, ".git"}
+    assert {link.name for link in read_folder(root, blocks.get_checked)} == {"empty", "file", ".git"}
 
 
 def test_a_link_that_is_given_itself_is_followed(tmp_path: Path) -> None:
