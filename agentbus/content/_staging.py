@@ -1,0 +1,283 @@
+"""Writes files so that neither a reader nor a crash ever sees half of one.
+
+New files and folders are written under hidden names beside their final ones, synced, and renamed when all are
+complete. One process at a time works on a target. It holds a lock: on the target if that is a folder, and otherwise on
+a hidden file beside the target. A lock file that nobody holds marks the partial files of a killed process.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import secrets
+import shutil
+import stat
+import time
+from collections import deque
+from collections.abc import Callable, Generator, Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from itertools import islice
+from pathlib import Path
+from typing import Self
+
+from ._file_lock import POLL_S, FileLock, try_lock_file, try_lock_folder
+from .cid import Buffer
+
+LOCK, PART = ".agentbus-lock", ".agentbus-part"
+TEMPORARY = re.compile(r"\..*\.[0-9a-f]{8}\.agentbus-(lock|part)", re.DOTALL)
+SWEPT = 2000
+"""Entries of a folder that are searched for the lock files of other targets. Without a limit, saving many files into
+one folder would take quadratic time."""
+SYNC_THREADS = 8
+"""Files that are synced at once. The file system commits them together, which is much faster for small files."""
+MAX_OPEN = 64
+ACL = "system.posix_acl_access"
+
+
+class Staging:
+    """The changes to one target, for a ``with`` block. Without `commit`, the target stays as it was."""
+
+    def __init__(self) -> None:
+        self._renames: deque[tuple[Path, Path]] = deque()
+        self._trash: list[Path] = []
+        self._unwanted: list[Path] = []
+        self._new_folders: list[Path] = []
+        self._threads = ThreadPoolExecutor(SYNC_THREADS, "content-sync")
+        self._syncing: deque[Future[None]] = deque()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._threads.shutdown()
+        for path in (*(part for part, _ in self._renames), *self._trash):
+            with suppress(OSError):
+                remove(path)
+
+    def part_for(self, path: Path) -> Path:
+        """The hidden name under which the caller creates what `commit` renames to `path`."""
+        part = _part(path)
+        self._renames.append((part, path))
+        return part
+
+    def delete(self, path: Path) -> None:
+        """Makes `commit` delete a file or folder."""
+        self._unwanted.append(path)
+
+    def make_folder(self, path: Path) -> None:
+        """Creates a folder that `commit` syncs."""
+        path.mkdir()
+        self._new_folders.append(path)
+
+    def write(self, path: Path, chunks: Iterable[Buffer], replaces: Path | None = None) -> None:
+        """Creates a file. If it `replaces` a regular file, it has that file's permissions before it has any data."""
+        old = status(replaces) if replaces is not None else None
+        old = old if old is not None and stat.S_ISREG(old.st_mode) else None
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666 if old is None else 0o600)
+        try:
+            if old is not None and replaces is not None:
+                _copy_permissions(replaces, old, descriptor)
+            _write_all(descriptor, chunks)
+        except BaseException:
+            os.close(descriptor)
+            raise
+        self._syncing.append(self._threads.submit(_sync_and_close, descriptor))
+        if len(self._syncing) > MAX_OPEN:
+            self._syncing.popleft().result()
+
+    def commit(self) -> None:
+        """Gives all new files and folders their names, and returns when the names are on the disk."""
+        while self._syncing:
+            self._syncing.popleft().result()
+        deque(self._threads.map(_sync_folder, self._new_folders), 0)
+        changed = {path.parent for path in (*self._unwanted, *(path for _, path in self._renames))}
+        try:
+            self._rename_all()
+        except (KeyboardInterrupt, SystemExit):  # stopping here would leave a mixture of two versions
+            self._rename_all()
+            raise
+        deque(self._threads.map(_sync_folder, changed), 0)
+        while self._trash:
+            remove(self._trash[-1])
+            self._trash.pop()
+
+    def _rename_all(self) -> None:
+        """Can be called again after an interruption at any point."""
+        while self._unwanted:
+            self._discard(self._unwanted[-1])
+            self._unwanted.pop()
+        while self._renames:
+            part, path = self._renames[0]
+            if os.path.lexists(part):
+                if is_folder(part) != is_folder(path):  # a rename cannot change the kind
+                    self._discard(path)
+                _rename(part, path)
+            self._renames.popleft()
+
+    def _discard(self, path: Path) -> None:
+        if os.path.lexists(path):
+            self._trash.append(_part(path))
+            try:
+                os.rename(path, self._trash[-1])
+            except OSError as error:
+                if error.errno != errno.EXDEV:  # overlayfs cannot rename a folder of a container's image
+                    raise
+                remove(path)
+
+
+@contextmanager
+def locked(path: Path, waiting: Callable[[], object]) -> Generator[None]:
+    """Excludes other writers of a target, and removes the partial files that killed writers left beside it.
+
+    Args:
+        path: a resolved path.
+        waiting: is called while another process has the lock. It can raise an exception to stop the wait.
+    """
+    _sweep(path)
+    while True:
+        was_folder = is_folder(path)
+        try:
+            lock = try_lock_folder(path) if was_folder else _lock_beside(path.with_name(_stem(path) + LOCK))
+        except OSError:  # a read-only place, which may have the content already, or a file system without locks
+            break
+        if lock is None:
+            waiting()
+            time.sleep(POLL_S)
+            continue
+        with lock:
+            if is_folder(path) == was_folder:
+                yield
+                return
+    yield
+
+
+def _lock_beside(file: Path) -> FileLock | None:
+    lock = try_lock_file(file)
+    if lock is not None and lock.found:
+        stem = file.name.removesuffix(LOCK)
+        with suppress(OSError):
+            for name in os.listdir(file.parent):
+                if name.startswith(stem) and name.endswith(PART):
+                    remove_leftover(file.with_name(name))
+    return lock
+
+
+def _sweep(path: Path) -> None:
+    names = {_stem(path) + LOCK}
+    with suppress(OSError), os.scandir(path.parent) as entries:
+        names |= {entry.name for entry in islice(entries, SWEPT) if entry.name.endswith(LOCK)}
+    for file in map(path.with_name, filter(TEMPORARY.fullmatch, names)):
+        with suppress(OSError):
+            if os.path.lexists(file) and (lock := _lock_beside(file)):
+                with lock:
+                    pass
+
+
+def remove_leftover(path: Path) -> None:
+    """Removes a partial file or folder. It is renamed first: if locks do not reach all machines that share the folder,
+    its writer may be alive, and must not be able to publish half of it."""
+    moved = path.with_name(f"{path.name.rsplit('.', 2)[0]}.{secrets.token_hex(4)}{PART}")
+    with suppress(FileNotFoundError):
+        os.rename(path, moved)
+        remove(moved)
+
+
+def write_in_place(path: Path, chunks: Iterable[Buffer]) -> None:
+    """Writes into a pipe, a device or a mounted file, which a rename would replace or cannot replace."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_TRUNC | os.O_NOCTTY)
+    try:
+        _write_all(descriptor, chunks)
+        mode = os.fstat(descriptor).st_mode
+        if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
+            os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def needs_writing_in_place(path: Path) -> bool:
+    """Whether a path leads to a pipe, a device, a mounted file, or an open file that has no name (``/dev/fd/3``)."""
+    if not path.exists() or path.is_dir():
+        return False
+    real = os.path.realpath(path)
+    return not path.is_file() or not os.path.exists(real) or os.path.ismount(real)
+
+
+def status(path: Path) -> os.stat_result | None:
+    """The status of a path without following a link, or None if nothing is there."""
+    try:
+        return path.lstat()
+    except FileNotFoundError:
+        return None
+
+
+def is_folder(path: Path) -> bool:
+    """Whether a path is a folder, and not a link to one."""
+    return (found := status(path)) is not None and stat.S_ISDIR(found.st_mode)
+
+
+def remove(path: Path) -> None:
+    """Deletes a file, a link or a folder, if it exists."""
+    if is_folder(path):
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _stem(path: Path) -> str:
+    return f".{path.name[:40]}.{sha256(os.fsencode(path.name)).hexdigest()[:8]}"
+
+
+def _part(path: Path) -> Path:
+    return path.with_name(f"{_stem(path)}.{secrets.token_hex(4)}{PART}")
+
+
+def _write_all(descriptor: int, chunks: Iterable[Buffer]) -> None:
+    for chunk in chunks:
+        data = memoryview(chunk)
+        while data:
+            data = data[os.write(descriptor, data) :]
+
+
+def _rename(part: Path, path: Path) -> None:
+    try:
+        os.replace(part, path)
+    except OSError as error:
+        if error.errno != errno.EBUSY or not path.is_file():
+            raise
+        with part.open("rb") as file:  # a bind mount within one file system, which `ismount` does not detect
+            write_in_place(path, iter(lambda: file.read(1 << 20), b""))
+        part.unlink()
+
+
+def _copy_permissions(path: Path, old: os.stat_result, descriptor: int) -> None:
+    mode = old.st_mode & 0o777
+    with suppress(OSError, AttributeError):  # only Linux has these functions
+        os.removexattr(descriptor, ACL)  # inherited from the folder
+    with suppress(OSError, AttributeError):
+        os.setxattr(descriptor, ACL, os.getxattr(path, ACL))
+    with suppress(OSError):
+        os.fchown(descriptor, -1, old.st_gid)
+    if os.fstat(descriptor).st_gid != old.st_gid:
+        mode &= ~0o070 | (mode & 0o007) << 3  # another group gets no more than everybody had
+    with suppress(OSError):  # some file systems have no permissions
+        os.fchmod(descriptor, mode)
+    with suppress(OSError):  # only root can give a file away
+        os.fchown(descriptor, old.st_uid, -1)
+
+
+def _sync_and_close(descriptor: int) -> None:
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno not in {errno.EINVAL, errno.ENOTSUP}:  # some network file systems cannot sync a folder
+            raise
+    finally:
+        os.close(descriptor)
+
+
+def _sync_folder(path: Path) -> None:
+    with suppress(PermissionError):  # a folder can be writable but not readable
+        _sync_and_close(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
