@@ -45,6 +45,10 @@ Progress = Callable[[int], None]
 """Receives the bytes that were written or compared since the last call. It can raise an exception to stop the work."""
 Walk = Callable[[Cid], FileWalk | SealedWalk]
 """Starts to read a file, which may be encrypted."""
+MakeRoom = Callable[[Path, int], object]
+"""Frees space, if it can, for a number of bytes in a folder."""
+LARGE = 1 << 20
+"""Bytes of a file for which room is made even if it would fit."""
 DEEPEST = 512
 """Folders in one another."""
 FOLDERS = frozenset({Kind.FOLDER, Kind.SHARD})
@@ -78,6 +82,7 @@ def save(
     *,
     replace: bool = False,
     overwrite: bool = True,
+    make_room: MakeRoom | None = None,
 ) -> None:
     """Writes a file or folder, unless the path has that content already.
 
@@ -110,7 +115,7 @@ def save(
     with locked(real, partial(progress, 0)), Staging() as staging:
         if kind not in FOLDERS and overwrite:
             replace = replace or not real.is_dir() or not any(real.iterdir())
-        _Update(root, real, staging, get, progress, walk, replace=replace).stage()
+        _Update(root, real, staging, get, progress, walk, partial(_check_room, make_room), replace=replace).stage()
         progress(0)
         staging.commit()
 
@@ -143,11 +148,13 @@ def stoppable(path: Path, stop: threading.Event) -> Generator[Progress]:
         yield check
 
 
-async def save_in_thread(root: Cid, path: Path, get: Get, walk: Walk, *, replace: bool = False) -> None:
+async def save_in_thread(
+    root: Cid, path: Path, get: Get, walk: Walk, *, replace: bool = False, make_room: MakeRoom | None = None
+) -> None:
     """Runs `save`. If this is cancelled, it returns after the partial files were removed."""
     stop = threading.Event()
     with stoppable(path, stop) as check:
-        work = partial(save, root, path, get, check, walk, replace=replace)
+        work = partial(save, root, path, get, check, walk, replace=replace, make_room=make_room)
         in_place = needs_writing_in_place(path)
         saving = asyncio.ensure_future(
             in_own_thread(work, "agentbus: write to a pipe or device")
@@ -191,13 +198,23 @@ class _Update:
     """Compares content with its target, and stages the differences."""
 
     def __init__(
-        self, root: Cid, top: Path, staging: Staging, get: Get, progress: Progress, walk: Walk, *, replace: bool
+        self,
+        root: Cid,
+        top: Path,
+        staging: Staging,
+        get: Get,
+        progress: Progress,
+        walk: Walk,
+        check_room: MakeRoom,
+        *,
+        replace: bool,
     ) -> None:
         self._top = top
         self._staging = staging
         self._get = get
         self._progress = progress
         self._walk = walk
+        self._check_room = check_room
         self._replace = replace
         self._root = root
         self._left = [_Item(root, (), top, staged=False)]
@@ -231,7 +248,7 @@ class _Update:
                 self._place(item).symlink_to(target)
         elif item.staged or not self._is_saved(item):
             place = self._place(item)
-            chunks = _chunks(self._walk(item.cid), self._get, self._progress, room=place.parent)
+            chunks = _chunks(self._walk(item.cid), self._get, self._progress, partial(self._check_room, place.parent))
             self._staging.write(place, chunks, None if item.staged else item.path)
 
     def _is_saved(self, item: _Item) -> bool:
@@ -299,13 +316,15 @@ def entries(folder: Cid, get: Get) -> Iterator[Link]:
         yield from walk.take(get(wanted))
 
 
-def _chunks(walk: FileWalk | SealedWalk, get: Get, progress: Progress, room: Path | None = None) -> Iterator[Buffer]:
-    """The bytes of a file. `room` is a folder whose disk must have space for them."""
+def _chunks(
+    walk: FileWalk | SealedWalk, get: Get, progress: Progress, sized: Callable[[int], object] | None = None
+) -> Iterator[Buffer]:
+    """The bytes of a file. `sized` receives its size before the first byte."""
     while (wanted := walk.wanted) is not None:
         data = walk.take(get(wanted))
-        if room is not None and walk.size is not None:
-            _check_room(walk.size, room)
-            room = None
+        if sized is not None and walk.size is not None:
+            sized(walk.size)
+            sized = None
         yield data
         progress(len(data))
 
@@ -318,7 +337,10 @@ def _same_bytes(walk: FileWalk | SealedWalk, path: Path, get: Get, progress: Pro
         return all(walk.size == size and file.read(len(data)) == bytes(data) for data in _chunks(walk, get, progress))
 
 
-def _check_room(size: int, folder: Path) -> None:
+def _check_room(make_room: MakeRoom | None, folder: Path, size: int) -> None:
     free = shutil.disk_usage(folder).free
+    if make_room is not None and size >= min(free, LARGE):
+        make_room(folder, size)
+        free = shutil.disk_usage(folder).free
     if size > free:
         raise ContentFailed(f"a file of {size:,} bytes, and the disk of {folder} has {free:,}: make room there")
