@@ -225,25 +225,28 @@ class Layout:
 
 
 def arrange(weights: Weights, names: Sequence[str]) -> list[Array]:
-    """Return the arrays of `weights` in the order of `names`. This function does not check their shapes.
+    """Return the arrays of `weights` in the `order` of `names`, without checking their shapes. Raises `ValueError`."""
+    found = arrays(weights, "weights")
+    places = order(Layout.of(weights).names, names)
+    return found if places is None else [found[place] for place in places]
 
-    Arrays are matched by name if both sides have the same names, and otherwise by position.
+
+def order(have: Sequence[str], need: Sequence[str]) -> list[int] | None:
+    """Return the position in `have` of each name in `need`. None means that the arrays are matched by position.
 
     Raises:
         ValueError: only some names agree, and those names are at different positions.
     """
-    found = arrays(weights, "weights")
-    ours, theirs = _unwrapped(names), _unwrapped(Layout.of(weights).names)
-    places = {name: place for place, name in enumerate(theirs)}
-    if ours and places.keys() == set(ours):
-        return [found[places[name]] for name in ours]
-    if any(places.get(name, place) != place for place, name in enumerate(ours)):
-        differing = ", ".join(sorted(places.keys() ^ set(ours))[:5])
+    need, places = _unwrapped(need), {name: place for place, name in enumerate(_unwrapped(have))}
+    if need and places.keys() == set(need):
+        return [places[name] for name in need]
+    if any(places.get(name, place) != place for place, name in enumerate(need)):
+        differing = ", ".join(sorted(places.keys() ^ set(need))[:5])
         raise ValueError(
             f"the arrays are in another order, and only one of the two models has the names {differing}. "
             "Use the same model everywhere."
         )
-    return found
+    return None
 
 
 def digest(weights: Weights) -> bytes:

@@ -11,9 +11,23 @@ from typing import Any, NamedTuple
 from ...agents.context import Context
 from ...errors import AgentBusError, AgentStopped, said
 from ...messaging.departures import SLOWEST
+from .._layout import Layout
 from ..model import DIED, LATE, NOT_FINITE, REFUSED, Done
-from ..weights import Array, Vector, flat, forms
-from .codec import LearnerState, LearnerStateQuery, ModelShare, from_share, from_vector, run_id, to_model, to_share
+from ..weights import Array, Vector
+from . import _frozen_arrays
+from ._identity import Identity
+from ._shared_model import OTHER_FROZEN, SharedModel
+from .codec import (
+    LearnerState,
+    LearnerStateQuery,
+    ModelOrigin,
+    ModelShare,
+    from_share,
+    from_vector,
+    run_id,
+    to_model,
+    to_share,
+)
 from .graphs import Graph
 from .meeting import Meeting
 from .mixing import Mixing, Share, mean
@@ -24,8 +38,8 @@ from .training import Trained, Training, Trains
 PATIENCE_S = 1.0
 """Seconds for which a learner waits for its neighbours in a round, at most. Twice the time of its own training is
 added, and a second for each MiB of the model."""
-FETCH_S = 60.0
-"""Seconds that a neighbour's model may take."""
+FETCH_S = 5.0
+"""Seconds that a neighbour's model may take. A second is added for each MiB of the model."""
 LOOK_S = 0.1
 """Seconds after which a waiting learner looks again who is there."""
 KEPT = 1_000
@@ -42,6 +56,8 @@ class Task(NamedTuple):
     federation: str
     enough: int
     plan: Mapping[str, Any]
+    layout: Layout
+    hashes: Sequence[int]
 
 
 class Course:
@@ -60,17 +76,19 @@ class Course:
     """
 
     def __init__(self, task: Task, me: str) -> None:
-        self.final: Vector | None = None if task.rounds else flat(task.start)
+        self._shared = SharedModel(task.layout, task.start, task.hashes)
+        self._identity = Identity(task.plan, self._shared)
+        self.final: Vector | None = None if task.rounds else self._shared.like
         self.error: AgentBusError | None = None
         self.done: deque[Done] = deque(maxlen=KEPT)
         self.news = asyncio.Event()
         self._task = task
         self._me = me
-        self._run = run_id(task.federation, task.rounds, forms(task.start))
-        self.meeting = Meeting(task.federation, self._run)
-        self._mixing = Mixing(flat(task.start))
+        self._run = run_id(task.federation, task.rounds, task.layout.forms)
+        self.meeting = Meeting(task.federation, self._run, self._identity)
+        self._mixing = Mixing(self._shared.like)
         self._near = Neighbours(me, task.graph)
-        self._training = Training(task.learner, task.start, task.plan)
+        self._training = Training(task.learner, self._shared, task.plan)
         self._outbox = Outbox()
         self._heard = asyncio.Event()
         self._refused: dict[str, str] = {}  # in this round
@@ -83,8 +101,13 @@ class Course:
 
     @property
     def model(self) -> Vector:
-        """The weights after them."""
-        return self._mixing.model if self.final is None else self.final
+        """The shared weights after them."""
+        return self._shared.current(self._mixing.model if self.final is None else self.final)
+
+    @property
+    def weights(self) -> list[Array]:
+        """A copy of the whole model."""
+        return self._shared.copy_weights(self.model)
 
     @property
     def over(self) -> bool:
@@ -100,31 +123,59 @@ class Course:
 
     def state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
         """How far this learner is, and its model for those that have fewer rounds behind them."""
+        if query.HasField("chunk"):
+            return LearnerState(
+                chunk=_frozen_arrays.chunk(self._shared, query.chunk) if query.run == self._run else b""
+            )
         if self.meeting.met(query, ctx):
             self._near.hear(ctx.sender, query.round, self.number + 1)
         model = from_vector(self.model) if query.model and self.number > query.round else b""
         begun, name = self.meeting.begun, self._task.federation
-        return LearnerState(federation=name, run=self._run, begun=begun, round=self.number, model=model)
+        return LearnerState(
+            federation=name,
+            run=self._run,
+            begun=begun,
+            round=self.number,
+            model=model,
+            origin=self._origin(),
+            identity=self._identity.message(begun) if query.HasField("identity") else None,
+        )
 
     def hear(self, message: ModelShare, ctx: Context) -> None:
         """Takes what another learner has trained."""
         if message.run != self._run or not 0 < message.round <= self._task.rounds:
             self._refuse(ctx.sender, REFUSED, ctx)
             return
+        if self._is_foreign(message):
+            return
         self.meeting.begun = True
         self._near.hear(ctx.sender, message.round, self.number + 1)
         try:
             if message.last:
                 if self.number + 1 < self._task.rounds:
-                    self._end(to_model(message.model, self.model))
+                    self._end(self._decode(message))
             elif message.mass or message.model:
-                self._mixing.take(ctx.sender, to_share(message, self.model))
+                data = self._shared.receive(message.model, message.origin)
+                self._mixing.take(ctx.sender, to_share(message, self._shared.like, data))
         except ValueError as error:
             self._refuse(ctx.sender, str(error), ctx)
         self._heard.set()
 
+    def _origin(self) -> ModelOrigin:
+        return self._shared.origin(self._identity.plan)
+
+    def _is_foreign(self, message: ModelShare | LearnerState) -> bool:
+        """Whether a message comes from another experiment, whose learner has not noticed a restart here."""
+        return message.HasField("origin") and message.origin.plan not in self._identity.plans
+
+    def _decode(self, message: ModelShare | LearnerState) -> Vector:
+        data = self._shared.receive(message.model, message.origin)
+        return to_model(data, self._shared.like)
+
     def _refuse(self, sender: str, why: str, ctx: Context) -> None:
-        self._refused[sender] = why
+        if why == OTHER_FROZEN and not self._identity.settled:
+            return  # this learner is about to fetch the frozen arrays
+        self._refused[sender] = REFUSED if why == OTHER_FROZEN else why
         if sender not in self._warned:
             self._warned.add(sender)
             ctx.log.warning("a model was left out; the next ones will be without a word", learner=sender, why=why)
@@ -136,6 +187,8 @@ class Course:
         try:
             if not self.over:
                 await self.meeting.gather(self._task.enough, ctx)
+                await _frozen_arrays.agree(self._shared, self.meeting.identities, self._run, ctx)
+            self._identity.settled = True
             while not self.over:
                 await self._round(ctx)
         except AgentBusError as error:
@@ -146,7 +199,8 @@ class Course:
             self.error.__cause__ = error
         self._tell()
         if self.final is not None:  # those that are late may find nobody when they look up
-            last = ModelShare(run=self._run, round=self._task.rounds, model=from_vector(self.final), last=True)
+            model = from_vector(self.model)
+            last = ModelShare(run=self._run, round=self._task.rounds, model=model, last=True, origin=self._origin())
             self._outbox.send(last, self._near.all - self._near.timely, ctx)
 
     async def close(self) -> None:
@@ -154,7 +208,7 @@ class Course:
         await self._outbox.close()
 
     async def _round(self, ctx: Context) -> None:
-        mixing, near = self._mixing, self._near
+        mixing, near, shared = self._mixing, self._near, self._shared
         if not ctx.transport.connected:  # else it would learn alone until the broker is back
             await asyncio.sleep(LOOK_S)
             return
@@ -171,12 +225,14 @@ class Course:
         patience_s = PATIENCE_S + 3.0 * (ctx.now() - began_s) + before.nbytes / SLOWEST
         model = trained.model
         if not self.over and (ahead := near.ahead(number + 1 + bool(number))) and await self._catch_up(ahead, ctx):
-            model = mixing.model + (model - before) / model.dtype.type(1 + mixing.number - number)
+            change = shared.current(model) - shared.current(before)
+            model = shared.extrapolate(self.model, change / change.dtype.type(1 + mixing.number - number))
         if self.over:
             return
         own = await self._share(model, patience_s, ctx)
         await self._wait(own.number, began_s, patience_s, ctx)
-        mixed = await ctx.work(mean, own, mixing.collect())
+        shares = {name: share._replace(model=shared.current(share.model)) for name, share in mixing.collect().items()}
+        mixed = await ctx.work(mean, own._replace(model=shared.current(own.model)), shares)
         for name in mixed.not_finite:
             self._refuse(name, NOT_FINITE, ctx)
         mixing.end(mixed)
@@ -187,17 +243,20 @@ class Course:
 
     async def _catch_up(self, ahead: Sequence[str], ctx: Context) -> bool:
         """Goes on with the newest model of a learner that is ahead. Returns False if none of them gives one."""
+        timeout_s = FETCH_S + self._shared.like.nbytes / SLOWEST
         for name in ahead[:3]:
             query = LearnerStateQuery(run=self._run, model=True, round=self.number)
             try:
-                state = await ctx.request(query, LearnerState, to=name, timeout_s=FETCH_S)
-                if state.run == self._run and self.number < state.round <= self._task.rounds:
-                    self._mixing.join(state.round, to_model(state.model, self.model))
+                state = await ctx.request(query, LearnerState, to=name, timeout_s=timeout_s)
+                if state.run != self._run or self._is_foreign(state):
+                    self._near.forget(name)
+                elif self.number < state.round <= self._task.rounds:
+                    self._mixing.join(state.round, self._decode(state))
                     if state.round == self._task.rounds:
                         self._end(self._mixing.model)
                     return True
-            except AgentBusError:  # it has gone
-                continue
+            except AgentBusError:  # it has gone or sleeps, and must not hold up the next rounds too
+                self._near.forget(name)
             except ValueError as error:
                 self._refuse(name, str(error), ctx)
         return False
@@ -207,9 +266,11 @@ class Course:
         mixing, near = self._mixing, self._near
         timely = await self._outbox.free(near.timely, patience_s)
         receivers = near.to & timely
-        own = mixing.divide(model, len(receivers), near.mass)
-        self._outbox.send(from_share(self._run, own), receivers, ctx)
-        self._outbox.send(ModelShare(run=self._run, round=own.number), near.all - receivers, ctx)
+        mixing.model = self._shared.current(mixing.model)
+        own = mixing.divide(self._shared.current(model), len(receivers), near.mass, self._shared.extrapolate)
+        self._outbox.send(from_share(self._run, own, self._origin()), receivers, ctx)
+        progress = ModelShare(run=self._run, round=own.number, origin=ModelOrigin(plan=self._identity.plan))
+        self._outbox.send(progress, near.all - receivers, ctx)
         return own
 
     async def _wait(self, number: int, began_s: float, patience_s: float, ctx: Context) -> None:

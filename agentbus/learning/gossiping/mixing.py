@@ -15,12 +15,14 @@ What differs from the papers, because learners come, go and are late:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
 from ..weights import Vector
+
+Extrapolate: TypeAlias = Callable[[Vector, Vector], Vector]
 
 LEAST_MASS = 0.1
 """A lower mass counts as this one. It limits the change of a learner that hears next to nothing, which is divided by
@@ -85,12 +87,12 @@ class Mixing:
         self._counted: dict[str, int] = {}  # the last round of which a sender's share is in the model
         self._joined = 0  # shares of earlier rounds are in the model that was taken over
 
-    def divide(self, trained: Vector, receivers: int, mass: float) -> Share:
+    def divide(self, trained: Vector, receivers: int, mass: float, extrapolate: Extrapolate = np.add) -> Share:
         """Takes the result of the training, and this learner's mass. Returns the share that each of the receivers gets,
-        and this learner keeps."""
+        and this learner keeps. `extrapolate` adds the extra change that makes up for a mass other than 1."""
         gain = 1.0 / max(LEAST_MASS, mass) - 1.0
         if abs(gain) > 1e-9:
-            trained = trained + (trained - self.model) * trained.dtype.type(gain)
+            trained = extrapolate(trained, (trained - self.model) * trained.dtype.type(gain))
         return Share(self.number + 1, mass / (receivers + 1), trained)
 
     def take(self, sender: str, share: Share) -> bool:

@@ -79,6 +79,10 @@ class Neighbours:
         if number >= present - 1:
             self._late.discard(name)
 
+    def forget(self, name: str) -> None:
+        """Stop counting a learner as ahead, until it reports another round."""
+        self._newest.pop(name, None)
+
     def ahead(self, number: int) -> list[str]:
         """The learners that have trained for later rounds than `number`, the newest first."""
         newest = sorted(((round_, name) for name, round_ in self._newest.items()), reverse=True)

@@ -12,17 +12,15 @@ from ...agents.behaviors import every, lifespan, on, on_start, rpc
 from ...agents.context import Context
 from ...agents.supervision import Supervision
 from ...errors import Closed, ConfigurationError
-from ...messaging.departures import MOST
 from ...subjects import check_name
+from .._layout import Layout
 from ..model import Done
-from ..weights import Array, Weights, arrays, fault, flat, forms, shaped
+from ..weights import Array, Weights, arrays, fault, forms
+from ._shared_model import check_size, hash_array
 from .codec import LearnerState, LearnerStateQuery, ModelShare
 from .course import LOOK_S, Course, Task
 from .graphs import Graph, exponential
 from .training import Trains
-
-FRAME_BYTES = 1_024
-"""Bytes of the largest message that are kept free for all but the model."""
 
 
 class Gossip(Agent):
@@ -35,15 +33,17 @@ class Gossip(Agent):
 
     Args:
         learner: trains the model, by its `fit`.
-        start: the first weights: a list of numpy arrays, the same on each machine, of up to 64 MiB.
+        start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays do not travel, and
+            the other arrays may have up to 64 MiB.
         graph: who sends to whom: `exponential()` unless given, or `ring()`, `complete()`, `links(...)`.
         rounds: how many; the same on each machine.
         name: the name of the training; the learner's `federation` unless given.
         enough: how many learners must have come before it begins, this one included.
-        plan: what `fit` is told, as ``plan["epochs"]``, which is 1 unless given.
+        plan: what `fit` is told, as ``plan["epochs"]``, which is 1 unless given. A learner can join a run that has
+            started only with one of the plans with which the run started.
 
     Raises:
-        ConfigurationError: an argument can't work.
+        ConfigurationError: an argument can't work, or the learner `requires` privacy.
     """
 
     named_after_node: ClassVar[bool] = True
@@ -67,15 +67,19 @@ class Gossip(Agent):
                 raise ConfigurationError(f"{what}={value!r}: use a whole number from {least}")
         if graph is not None and not callable(graph):  # pyright: ignore[reportUnnecessaryComparison]
             raise ConfigurationError(f"graph={graph!r}: use exponential(), or links(...) for your own")
+        if getattr(learner, "requires", None):
+            raise ConfigurationError(
+                f"{type(learner).__name__} requires privacy, but Gossip sends each model to the neighbours in the "
+                "clear. Use a Federation with privacy=."
+            )
         first = [each.copy() for each in arrays(start, "start")]
         if fault(first, forms(first)):
             raise ConfigurationError("start: some of the weights are not finite: begin with numbers")
-        if flat(first).nbytes > MOST - FRAME_BYTES:
-            raise ConfigurationError(
-                "start: the weights have more than 64 MiB, which is the most that a message carries"
-            )
+        layout = _layout(start, learner)
+        check_size(layout.vector(first), layout)
         federation = check_name(learner.federation if name is None else name, "federation")
-        self._task = Task(learner, first, graph or exponential(), rounds, federation, enough, {"epochs": 1, **plan})
+        plan, hashes = {"epochs": 1, **plan}, [hash_array(each) for each in first]
+        self._task = Task(learner, first, graph or exponential(), rounds, federation, enough, plan, layout, hashes)
         self._course: Course | None = None
 
     # -- for the application -------------------------------------------------------------------------------------------
@@ -84,8 +88,9 @@ class Gossip(Agent):
     def weights(self) -> list[Array]:
         """The present weights: those of the last round, or of the start."""
         now = self._now()
-        model = flat(now._task.start) if now._course is None else now._course.model
-        return shaped(model, now._task.start)
+        if now._course is None:
+            return now._task.layout.label(each.copy() for each in now._task.start)
+        return now._course.weights
 
     async def finished(self) -> list[Array]:
         """Waits for the last round; returns the weights. May be called before the node starts.
@@ -93,6 +98,7 @@ class Gossip(Agent):
         Raises:
             Closed: the node was stopped before; `weights` has what was learned.
             TooFewReplies: not `enough` learners came within ten minutes.
+            ConfigurationError: not `enough` learners came within ten seconds, and another experiment uses the name.
             AgentStopped: learning has failed, `fit` several times in a row say; the last failure is the cause.
         """
         async for _ in self.progress():
@@ -167,3 +173,11 @@ class Gossip(Agent):
     def _running(self) -> Course:
         assert self._course is not None  # `begin` runs first
         return self._course
+
+
+def _layout(start: Weights, learner: Trains) -> Layout:
+    """Describe the model. A plain list takes the names and kinds of the learner's own model."""
+    layout = Layout.of(start)
+    local_weights = getattr(learner, "local_weights", None)
+    own = None if layout.names or local_weights is None else local_weights()
+    return layout if own is None else layout.adopt(Layout.of(own))

@@ -7,8 +7,9 @@ from typing import Any, NamedTuple, Protocol
 
 from ...agents.context import Context
 from ...errors import AgentStopped, ConfigurationError, said
-from ..model import REFUSED, Plan, Update
-from ..weights import Array, Vector, Weights, arrays, fault, flat, forms, shaped
+from ..model import REFUSED, WRONG_SHAPE, Plan, Update
+from ..weights import Array, Vector, Weights, fault
+from ._shared_model import SharedModel, check_size
 
 TRIES = 3
 """A learner whose `fit` raises so often in a row gives up."""
@@ -44,13 +45,13 @@ class Training:
 
     Args:
         learner: trains.
-        like: arrays of the model's types and shapes.
+        like: converts between the model and its vector.
         plan: what the learner is told.
     """
 
-    def __init__(self, learner: Trains, like: list[Array], plan: Mapping[str, Any]) -> None:
+    def __init__(self, learner: Trains, like: SharedModel, plan: Mapping[str, Any]) -> None:
         self._learner = learner
-        self._like = like
+        self._shared = like
         self._plan = plan
         self._failures = 0
 
@@ -58,7 +59,7 @@ class Training:
         """Trains a model for round `number`. Raises `AgentStopped` when `fit` has failed several times in a row."""
         plan = Plan(self._plan, number, stopped)
         try:
-            trained = await ctx.work(self._fit, model, plan, takes_s=self._learner.takes_s)
+            trained, new, changed = await ctx.work(self._fit, model, plan, takes_s=self._learner.takes_s)
         except Exception as error:
             self._failures += 1
             text = f"{type(self._learner).__name__}.fit: {type(error).__name__}: {said(error)}"
@@ -67,14 +68,24 @@ class Training:
                 raise AgentStopped(f"{text}: it has failed {TRIES} times in a row") from error
             return Trained(model, REFUSED, detail=text)
         self._failures = 0
-        return trained
+        if trained.fault:
+            return trained
+        shared = self._shared
+        shared.thaw(changed)
+        check_size(shared.like, shared.layout)
+        return trained._replace(model=shared.layout.vector(new).astype(shared.like.dtype, copy=False))
 
-    def _fit(self, model: Vector, plan: Plan) -> Trained:
-        update: Any = self._learner.fit(shaped(model, self._like), plan)
+    def _fit(self, model: Vector, plan: Plan) -> tuple[Trained, list[Array], list[int]]:
+        """Return the outcome, the new weights, and the positions of the frozen arrays that `fit` has changed."""
+        layout = self._shared.layout
+        update: Any = self._learner.fit(self._shared.copy_weights(model), plan)
         if not isinstance(update, Update):
             raise ConfigurationError(f"it returned a {type(update).__name__}: return an Update(weights, samples=...)")
-        new = arrays(update.weights, "the weights that it returned")
-        if wrong := fault(new, forms(self._like)):
-            return Trained(model, wrong)
+        try:
+            new = layout.arrange(update.weights)
+        except ValueError as error:
+            return Trained(model, WRONG_SHAPE, detail=str(error)), [], []
+        if wrong := fault(new, layout.forms):
+            return Trained(model, wrong), [], []
         metrics = {str(name): float(value) for name, value in update.metrics.items()}
-        return Trained(flat(new).astype(model.dtype, copy=False), metrics=metrics)
+        return Trained(model, metrics=metrics), new, layout.changed(self._shared.base, new)
