@@ -26,9 +26,11 @@ class Spending:
 
     Attributes:
         usage: what it has cost; None: nobody knows, so the most that it might.
+        metered: whether a budget counts the call's tokens or cents.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, metered: bool = False) -> None:
+        self.metered = metered
         self.usage: Usage | None = None
 
     def used(self, usage: Usage) -> None:
@@ -65,7 +67,7 @@ async def reserve(
     left_s = ctx.deadline_s
     timeout_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
     taken: list[tuple[Till, int]] = []
-    spending = Spending()
+    spending = Spending(metered=any(till.terms.unit != "calls" for till in tills))
     try:
         for till, highest in zip(tills, costs, strict=True):
             await till.take(highest, timeout_s=timeout_s)
