@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+__all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
+
 if TYPE_CHECKING:
-    from .broker import MemoryBroker as MemoryBroker
-    from .transport import MemoryTransport as MemoryTransport
+    from .broker import MemoryBroker
+    from .link import Observer
+    from .transport import MemoryTransport
 else:
     from ..._moved import served
 
@@ -16,7 +19,6 @@ else:
         "HIGH_WATER",
         "RESOLUTION_S",
         "STORE_TRY_S",
-        "MemoryBroker",
-        "MemoryTransport",
         "ResultT",
+        *__all__,
     )

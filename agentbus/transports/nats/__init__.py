@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+__all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
+
 if TYPE_CHECKING:
-    from .endpoint import Endpoint as Endpoint
-    from .transport import NatsTransport as NatsTransport
+    from .endpoint import Endpoint
+    from .statistics import NatsStatistics
+    from .transport import NatsTransport
 else:
     from ..._moved import served
 
-    __getattr__ = served(__name__, "agentbus.transports.nats.transport", "Endpoint", "NatsTransport")
+    __getattr__ = served(__name__, "agentbus.transports.nats.transport", *__all__)
