@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..errors import ConfigurationError
+from ..given import check_duration
 from ..subjects import check_subject
 from .transport import MAX_BATCH, Headers, Write
 
@@ -31,6 +32,7 @@ def stamped(
             raise ConfigurationError(f"among={among!r}: say what is expected of it, too")
         marks[AMONG] = check_subject(among, pattern=True)
     if ttl_s is not None:
+        check_duration("ttl_s", ttl_s)
         if ttl_s < 1 or ttl_s != int(ttl_s):
             raise ConfigurationError(f"ttl_s={ttl_s}: a stream counts it in whole seconds; write 1 or more of them")
         marks[TTL] = f"{int(ttl_s)}s"

@@ -74,6 +74,15 @@ class CheckpointedAgent(Agent):
             "write upgrade_checkpoint(self, state, version): it returns the state in its new form, or None to drop it"
         )
 
+    def downgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
+        """Convert the state that a later release saved, after that release was rolled back. Return None to drop the
+        state, so that the agent starts without one."""
+        raise CheckpointInvalid(
+            f"it is of version {version}, and {type(self).__name__} has checkpoint_version={self.checkpoint_version}. "
+            "After a rollback, write downgrade_checkpoint(self, state, version), which returns the state in this "
+            "release's format, or None to drop it"
+        )
+
     @on_start
     async def restore_checkpoint(self, ctx: Context) -> None:
         """Restores the newest checkpoint, if there is one. Raises `CheckpointInvalid`, `StorageFailed`."""
@@ -84,7 +93,12 @@ class CheckpointedAgent(Agent):
             replicas=self.checkpoint_replicas,
             max_bytes=self.checkpoint_bucket_bytes,
         )
-        self.__checkpoints = Checkpoints(bucket, version=self.checkpoint_version, upgrade=self.upgrade_checkpoint)
+        self.__checkpoints = Checkpoints(
+            bucket,
+            version=self.checkpoint_version,
+            upgrade=self.upgrade_checkpoint,
+            downgrade=self.downgrade_checkpoint,
+        )
         self.__saved_at = ctx.now()
         found = await self.__checkpoints.claim(ctx.me)
         if found is not None:

@@ -48,10 +48,11 @@ class Checkpoints:
 
     Args:
         store: the store; its `max_bytes` must have room for `keep` of the largest states of each name.
-        version: the version of the states' format; a checkpoint of another version is invalid.
+        version: the version of the states' format; a checkpoint of another version needs `upgrade` or `downgrade`.
         upgrade: converts a state of an older version to `version`, or returns None to drop it.
         keep: checkpoints kept of each name, at least 2.
         max_bytes: the size of the largest state.
+        downgrade: converts a state of a later version to `version` after a rollback, or returns None to drop it.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class Checkpoints:
         keep: int = 2,
         max_bytes: int = 32 << 20,
         upgrade: Upgrade | None = None,
+        downgrade: Upgrade | None = None,
     ) -> None:
         if keep < 2:
             raise ConfigurationError(f"keep={keep}: at least 2, or a failed save would leave nothing to go back to")
@@ -70,6 +72,7 @@ class Checkpoints:
         self._keep = keep
         self._max_bytes = max_bytes
         self._upgrade = upgrade
+        self._downgrade = downgrade
         self._slots: dict[str, list[_Slot]] = {}
 
     async def save(self, name: str, state: bytes) -> int:
@@ -106,8 +109,8 @@ class Checkpoints:
         return number
 
     async def load(self, name: str) -> Checkpoint | None:
-        """The newest checkpoint that is whole and of this version, or upgraded to it; None: there never was one, or
-        `upgrade` has dropped it.
+        """The newest checkpoint that is whole and of this version, or converted to it. Returns None if there never was
+        one, or if the conversion has dropped it.
 
         Raises:
             CheckpointInvalid: there are some and none can be used; `reasons` says why, the newest first.
@@ -187,11 +190,17 @@ class Checkpoints:
     async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:
         what = f"checkpoint {name!r} in slot {index}"
         head = read_head(value, what)
-        if head.version > self._version or (head.version < self._version and self._upgrade is None):
-            raise CheckpointInvalid(f"{what}: it is of version {head.version}, this program reads {self._version}")
+        argument, convert = (
+            ("upgrade", self._upgrade) if head.version < self._version else ("downgrade", self._downgrade)
+        )
+        if head.version != self._version and convert is None:
+            raise CheckpointInvalid(
+                f"{what}: it is of version {head.version}, this program reads {self._version}. Convert it with "
+                f"Checkpoints({argument}=...), or delete it with Checkpoints.forget({name!r})"
+            )
         state: bytes | None = joined(head, await self._chunks(f"{name}.{index}", head), what)
-        if head.version < self._version and self._upgrade is not None:
-            state = self._upgrade(state, head.version)
+        if head.version != self._version and convert is not None:
+            state = convert(state, head.version)
         return None if state is None else Checkpoint(name=name, number=head.number, state=state)
 
     async def _chunks(self, key: str, head: Head) -> list[bytes | None]:

@@ -53,7 +53,7 @@ def read_head(value: bytes, what: str) -> Head:
     except DecodeError:
         raise CheckpointInvalid(f"{what}: its head is no checkpoint's") from None
     if head.format != FORMAT:
-        raise CheckpointInvalid(f"{what}: it is of format {head.format}, this program reads {FORMAT}")
+        raise CheckpointInvalid(f"{what}: it is of format {head.format}, this program reads {FORMAT}. Upgrade agentbus")
     return Head(
         number=head.number,
         version=head.version,
