@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import shutil
 import signal
 import socket
@@ -21,6 +22,27 @@ START_S = 60.0
 def free_port() -> int:
     """A loopback port that nobody listens on now, and that other tests do not get."""
     return free_ports(1)[0]
+
+
+def free_cluster_port(servers: int = 3) -> int:
+    """The first client port of a realm's cluster. The following client ports and the route ports, which are 2000
+    higher, are reserved too. They lie below the range from which the system gives ports to connections."""
+    for first in random.SystemRandom().sample(range(10_000, 30_000), 200):
+        with contextlib.suppress(OSError):
+            for port in (first + number + offset for number in range(servers) for offset in (0, 2000)):
+                _reserve(port)
+            return first
+    raise AssertionError("no free ports for a cluster")
+
+
+def _reserve(port: int) -> None:
+    """Leave a port in the state TIME_WAIT, in which servers can bind it and this function cannot."""
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", port))
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.listen()
+        with socket.create_connection(("127.0.0.1", port)):
+            listener.accept()[0].close()
 
 
 def binary() -> str:

@@ -9,15 +9,15 @@ from __future__ import annotations
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+
+from tests.nats_server import free_cluster_port
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("identities", "operating-a-realm", "admission")]
@@ -38,19 +38,6 @@ def commands() -> list[tuple[str, list[str]]]:
             else:
                 found[-1][1].append(line)
     return found
-
-
-def free_ports() -> int:
-    """The first of three ports, whose likes 2,000 higher are free, too."""
-    for first in range(20_000 + os.getpid() % 4000, 28_000, 7):
-        with ExitStack() as stack:
-            try:
-                for number in (first, first + 1, first + 2, first + 2000, first + 2001, first + 2002):
-                    stack.enter_context(socket.socket()).bind(("127.0.0.1", number))
-            except OSError:
-                continue
-            return first
-    raise AssertionError("no free ports")
 
 
 class Shell:
@@ -151,6 +138,6 @@ def test_all_commands_are_in_a_chapter() -> None:
 
 @pytest.mark.parametrize("chapter", chapters(), ids=["one machine", "a cluster", "admission"])
 def test_each_command_runs(shell: Shell, chapter: list[tuple[str, list[str]]]) -> None:
-    shell.port = str(free_ports())
+    shell.port = str(free_cluster_port())
     for command, shows in chapter:
         shell.run(command, shows)

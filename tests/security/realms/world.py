@@ -22,7 +22,7 @@ from agentbus.security.realm.demands import Demands
 from agentbus.security.realm.folder import ENROLLER, RealmFolder, create
 from agentbus.security.realm.issuing import Wanted
 from agentbus.security.realm.permissions import Layout
-from tests.nats_server import START_S, binary, free_port
+from tests.nats_server import START_S, binary, free_cluster_port, free_port
 
 
 class World:
@@ -33,7 +33,7 @@ class World:
     """
 
     def __init__(self, folder: Path, *, servers: int = 1, admission: Demands | None = None, **layout: Any) -> None:
-        self.ports = [free_port() for _ in range(2 * servers if servers > 1 else 1)]
+        self.ports = [free_port() for _ in range(2 * servers)] if servers > 1 else [free_cluster_port()]  # It may grow.
         self.realm: RealmFolder = create(
             folder / "realm",
             Layout(realm="plant", **layout),
