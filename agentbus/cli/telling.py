@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from agentbus.observability._terminal import shell_command
+
 from .output import note
 
 if TYPE_CHECKING:
@@ -41,14 +43,15 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
     from agentbus.security.realm.pushing import push, untold
 
     logs.configure("error")
+    command = shell_command("agentbus", "realm", "push", realm.folder)
     try:
         told = asyncio.run(push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=not saved))
     except NotConnected as error:
         if not saved:
             raise
         note(f"no server was told: {error}")
-        note(f"it is saved, and counts from their next start; elsewhere after agentbus realm push {realm.folder}")
+        note(f"it is saved, and counts from their next start; elsewhere after {command}")
         return []
     if missed := untold(realm, told):
-        note(f"not told: {', '.join(missed)}. Once they are back, run: agentbus realm push {realm.folder}")
+        note(f"not told: {', '.join(missed)}. Once they are back, run: {command}")
     return told

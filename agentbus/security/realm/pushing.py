@@ -1,14 +1,15 @@
 """Sends the operator's changes to the servers, so that they count at once: an account's new JWT, and new certificates.
 Connects as the system account.
 
-A single server holds accounts in memory, accepts a JWT for this account only, and reads ``accounts.conf`` when it
-starts again. Servers of a cluster store the JWT and tell one another.
+A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads
+``accounts.conf`` when it starts again. Servers of a cluster store the JWT and tell one another.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any
@@ -16,40 +17,42 @@ from typing import Any
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...transports.nats.transport import Endpoint, NatsTransport
 from ...transports.transport import Headers
-from ..keys import KeyPair
+from ..keys import KeyPair, Kind
 from ..trust import trusting
 from .folder import SYSTEM_S, RealmFolder
 from .issuing import Wanted, issue
 from .jwt import decode
 
+OPERATOR_NODE = "operator"
 QUIET_S = 2.0
 """Seconds without a further answer after which the missing servers count as stopped. Busy servers answer late."""
 
 
 async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5.0, streams: bool = False) -> list[str]:
-    """Sends the account's JWT; returns the names of the servers that have accepted it. `streams`: also send that of the
-    streams' account to the servers of a cluster, as its size may have changed.
+    """Sends the account's JWT; returns the names of the servers that have accepted it. With `streams`, the JWT of the
+    streams' account is sent first, because the users' account can import only the subjects that it exports.
 
     Raises:
         NotConnected: no server is there, or none answered.
         Unauthorized: a server did not take it; the text says why.
     """
-    public = realm.public
     full = realm.state.servers > 1
-    subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{public.account}.CLAIMS.UPDATE"
+    accounts = {realm.offline("streams", Kind.ACCOUNT).public: realm.streams_jwt(now_s)} if streams else {}
+    accounts[realm.public.account] = jwt
     if not full:
         await _enter(realm, now_s, timeout_s)
+    answers: list[dict[str, Any]] = []
     async with _system(realm, now_s, timeout_s) as transport:
-        answers = await _asked(transport, subject, jwt.encode(), realm.state.servers, timeout_s)
-        if full and streams:
-            await _asked(transport, subject, realm.streams_jwt(now_s).encode(), realm.state.servers, timeout_s)
+        for account, claims in accounts.items():
+            subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{account}.CLAIMS.UPDATE"
+            answers += await _asked(transport, subject, claims.encode(), realm.state.servers, timeout_s)
     taken: list[str] = []
     for answer in answers:
         told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
         if told.get("code") != 200:
             raise Unauthorized(f"a server did not take the account: {told.get('description', 'no reason given')}")
         taken.append(_name(answer))
-    return sorted(taken)
+    return sorted({name for name in taken if taken.count(name) == len(accounts)})
 
 
 async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
@@ -59,15 +62,21 @@ async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -
         ConfigurationError: this folder is an older copy. NotConnected: no server is there, or none answered.
     """
     public = realm.public
-    await _enter(realm, now_s, timeout_s)
-    async with _system(realm, now_s, timeout_s) as transport:
-        subject = f"$SYS.REQ.ACCOUNT.{public.account}.INFO"
-        answers = await _asked(transport, subject, b"", realm.state.servers, timeout_s)
-    found: list[dict[str, Any]] = [answer.get("data") or {} for answer in answers]
-    for jwt in {str(data["jwt"]) for data in found if "jwt" in data}:
+    (found,) = await ask_servers(realm, [f"$SYS.REQ.ACCOUNT.{public.account}.INFO"], now_s, timeout_s)
+    for jwt in {str(data["jwt"]) for data in found.values() if "jwt" in data}:
         claims = decode(jwt)
         if (claims["iss"], claims["sub"]) == (public.operator, public.account):
             realm.take_over(claims, now_s)
+
+
+async def ask_servers(
+    realm: RealmFolder, subjects: Sequence[str], now_s: int, timeout_s: float
+) -> list[dict[str, dict[str, Any]]]:
+    """Send each request of the system account to all servers. Returns the answers to each, by the server's name."""
+    await _enter(realm, now_s, timeout_s)
+    async with _system(realm, now_s, timeout_s) as transport:
+        answers = [await _asked(transport, subject, b"", realm.state.servers, timeout_s) for subject in subjects]
+    return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
 
 
 def untold(realm: RealmFolder, told: Sequence[str]) -> list[str]:
@@ -95,7 +104,7 @@ async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> l
                     why = str(error.get("description", "no reason given"))[:200]
                     raise ServerFailed(f"server {_name(answer)} goes on as it was, start it again: {why}")
                 done.append(_name(answer))
-    await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s)
+    await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
     return sorted(done)
 
 
@@ -105,10 +114,7 @@ async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *,
     Raises:
         NotConnected: no server is there, or none answered. StorageFailed: one could not be deleted; the text says why.
     """
-    pair = KeyPair.create()
-    wanted = Wanted(key=pair.key, node="operator", role="operator")
-    user = issue(wanted, realm.signing(wanted.role), realm.public, now_s, SYSTEM_S).jwt
-    async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{wanted.node}.own") as transport:
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         for stream in streams:
             (answer,) = await _asked(transport, f"$JS.API.STREAM.DELETE.{stream}", b"", 1, timeout_s)
             error: dict[str, Any] = answer.get("error") or {}
@@ -119,12 +125,19 @@ async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *,
 async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
     """Connects to the realm's account once. Before the first connection a server that holds accounts in memory forgets
     a new JWT, though it confirms it, and no server tells of such an account."""
-    pair = KeyPair.create()
-    wanted = Wanted(key=pair.key, node="operator", role="joiner")
     with suppress(ConfigurationError, Unauthorized):
-        user = issue(wanted, realm.signing(wanted.role), realm.public, now_s, SYSTEM_S).jwt
-        async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{wanted.node}.own"):
+        async with connect_as(realm, "joiner", now_s, timeout_s):
             pass
+
+
+@asynccontextmanager
+async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+    """Connect to the realm's account with a short-lived user of a role. The node's name is `OPERATOR_NODE`."""
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role=role)
+    user = issue(wanted, realm.signing(role), realm.public, now_s, SYSTEM_S).jwt
+    async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{OPERATOR_NODE}.own") as transport:
+        yield transport
 
 
 @asynccontextmanager
@@ -170,8 +183,9 @@ async def _asked(
             answers.append(json.loads(body))
         news.set()
 
-    listening = transport.subscribe(f"{transport.inbox}.push", receive)
-    transport.send(subject, body, f"{transport.inbox}.push")
+    reply = f"{transport.inbox}.{secrets.token_hex(4)}"  # A late answer must not count for the next request.
+    listening = transport.subscribe(reply, receive)
+    transport.send(subject, body, reply)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
     try:
