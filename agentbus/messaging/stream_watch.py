@@ -10,6 +10,7 @@ from .. import _late as late
 from ..errors import AgentBusError
 from ..subjects import matches
 from ..transports.transport import Inspecting, Restricted, StreamState, Transport
+from ._dead_letter_expiry import DeadLetterExpiry
 from .streams import DurableStreams
 
 LOOK_S = 10.0
@@ -55,6 +56,7 @@ class StreamWatch:
         self._log = log
         looks = (self._look_at_log, self._look_at_content)
         self._looks = (*looks, self._look_at_dead) if dead else looks
+        self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
         self._full: set[str] = set()
         self._readers: dict[str, _Reader] = {}
         self._task: asyncio.Task[None] | None = None
@@ -120,6 +122,7 @@ class StreamWatch:
         state = await transport.stream_state(self._streams.dead)
         remedy = f"drop or retry dead letters: {self._streams.subjects.command('dead ls')}"
         self._warn(self._streams.dead, state, remedy)
+        await self._expiry.check(transport, state.limits.max_age_s)
 
     def _warn(self, stream: str, state: StreamState, remedy: str) -> None:
         setting, share = state.fullest
