@@ -11,7 +11,7 @@ import sys
 from agentbus import __version__
 from agentbus.errors import AgentBusError, meant
 
-from .failures import UsageError, not_installed, report
+from .failures import UsageError, not_installed, print_traceback, report
 
 TYPE_CHECKING = False  # see `agentbus`
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ COMMANDS = {
     "identity": "make identities, have them enrolled, change and revoke them",
     "ps": "show who is there: agents, their rates and failures",
     "members": "show which nodes are alive, and which are not",
+    "doctor": "list what a realm still lacks after an upgrade, each with its remedy",
     "heal": "show what was done about faults, or what would be",
     "dead": "show durable events that were given up, and give them back",
     "approve": "show the calls that wait for a person, and say yes or no",
@@ -78,6 +79,9 @@ def main(words: Sequence[str] | None = None) -> int:
     except BrokenPipeError:
         _stop_writing()
         return UNREAD
+    except Exception as error:  # A traceback can contain text from other machines, so it passes the filter too.
+        print_traceback(error)
+        return 1
 
 
 def _guarded(words: Sequence[str]) -> int:
@@ -95,9 +99,7 @@ def _guarded(words: Sequence[str]) -> int:
         if told is None:
             raise
         if "--debug" in words:
-            from traceback import print_exception
-
-            print_exception(error)
+            print_traceback(error)
         report(told, as_json="--json" in words)
         status = 2 if isinstance(error, UsageError) else 1
     sys.stdout.flush()  # here, where a reader that has gone is not an error

@@ -39,6 +39,7 @@ class Service:
 
     Attributes:
         framework: ``agentbus``, or empty for a service of another framework; then realm, node and state are, too.
+        framework_version: the version of agentbus; empty before 0.2.0.
         behaviors: name to what it is.
         policies: how those that bid for jobs do so now, by name.
         handled, failed, dropped, queued, restarts: counts since it began.
@@ -49,6 +50,7 @@ class Service:
     name: str
     version: str = ""
     framework: str = ""
+    framework_version: str = ""
     realm: str = ""
     node: str = ""
     state: str = ""
@@ -107,6 +109,7 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         name=_text(body, "name"),
         version=_text(body, "version"),
         framework=_text(metadata, "framework"),
+        framework_version=_text(metadata, "framework_version"),
         realm=_text(metadata, "realm"),
         node=_text(metadata, "node"),
         state=_text(metadata, "state"),

@@ -2,7 +2,8 @@
 
 Every agent is a micro service: it answers ``$SRV.PING``, ``$SRV.INFO`` and ``$SRV.STATS``, with or without its name
 and id behind them, in the standard JSON. Each `@rpc` is an endpoint with its real subject; the types are in the
-endpoint's metadata. ``$SRV`` spans realms, so the realm is in the metadata of the service.
+endpoint's metadata. ``$SRV`` spans realms, so the realm is in the metadata of the service. The metadata also has the
+version of agentbus, as ``framework_version``; versions before 0.2.0 announce none.
 
 Reference: nats-architecture-and-design, ADR-32 (Service API).
 """
@@ -14,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from .. import __version__
 from ..messaging.messages import full_name
 from ..subjects import Subjects
 
@@ -88,6 +90,7 @@ def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int
             "node": info.node,
             "epoch": str(info.epoch),
             "framework": "agentbus",
+            "framework_version": __version__,
             "state": statistics.state,
         }
         | ({"source": info.source} if info.source else {})

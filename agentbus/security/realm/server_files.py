@@ -133,6 +133,18 @@ def listens(text: str) -> tuple[str, int]:
     return str(settings["host"]), int(settings["port"])
 
 
+def differing_limits(text: str, running: Mapping[str, Any]) -> list[str]:
+    """The limits in a configuration that a running server does not have. `running` is the server's ``VARZ`` report."""
+    try:
+        settings = _settings(text)
+    except ValueError:  # An administrator has rewritten the file in another syntax of nats-server.
+        return []
+    storage = running.get("jetstream", {}).get("config", {}).get("max_storage")
+    pairs = {name: (settings.get(name), running.get(name)) for name in ("max_connections", "max_payload")}
+    pairs["max_file_store"] = (settings.get("jetstream", {}).get("max_file_store"), storage)
+    return [name for name, (written, used) in pairs.items() if isinstance(written, int) and written != used]
+
+
 def _settings(text: str) -> dict[str, Any]:
     settings: dict[str, Any] = {}
     for line in text.splitlines():

@@ -129,23 +129,12 @@ class JetStream:
             found = (await self.api(f"STREAM.INFO.{spec.name}", {}, what, deadline))["config"]
         except ApiError as error:
             raise refused if error.number == STREAM_MISSING else error from None
-        there = _spec_of(found)
-        settings = _settings(spec.beside(there))
-        if kept := spec.kept(there):
+        if kept := spec.kept(_spec_of(found)):
             remedy = "shrink=True lets it lose messages or copies"
             self.wire.note("stream", f"stream {spec.name!r} keeps {'; '.join(kept)}: {remedy}")
-        del settings["allow_direct"]  # other clients may use direct reads; agentbus does not
-        heard: list[str] = found.get("subjects", [])
-        missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in heard)]
-        for key in ("allow_msg_ttl", "allow_atomic", "allow_batched", "allow_rollup_hdrs", "discard"):
-            if settings[key] in (False, "old"):
-                del settings[key]  # permissions of an existing stream stay, and so does its refusal when it is full
-        differing = {key: value for key, value in settings.items() if found.get(key, False) != value}
-        if "metadata" in differing:  # a server writes there, too
-            differing["metadata"] = {**found.get("metadata", {}), **differing["metadata"]}
 
         # Step 3: change what differs. All other settings are sent as they are, because an update replaces all of them.
-        changed = {**found, **differing, "subjects": heard + missing}
+        changed = {**found, **needed_changes(spec, found)}
         if changed != found:
             await self.api(
                 f"STREAM.UPDATE.{spec.name}", changed, f"stream {spec.name!r} could not be changed", deadline
@@ -277,6 +266,21 @@ def _judged(answer: Answer, what: str) -> tuple[dict[str, Any] | None, str]:
 def nanoseconds(seconds: float) -> int:
     """As JetStream counts time; fractions of a second are kept."""
     return round(seconds * 1_000_000_000)
+
+
+def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
+    """The settings that must change in the stream configuration `found`, so that the stream fulfils `spec`."""
+    settings = _settings(spec.beside(_spec_of(found)))
+    del settings["allow_direct"]  # other clients may use direct reads; agentbus does not
+    for key in ("allow_msg_ttl", "allow_atomic", "allow_batched", "allow_rollup_hdrs", "discard"):
+        if settings[key] in (False, "old"):
+            del settings[key]  # permissions of an existing stream stay, and so does its refusal when it is full
+    if "metadata" in settings:  # a server writes there, too
+        settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"]}
+    present: list[str] = found.get("subjects", [])
+    missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in present)]
+    settings["subjects"] = present + missing
+    return {key: value for key, value in settings.items() if found.get(key, False) != value}
 
 
 def _fixed() -> dict[str, Any]:

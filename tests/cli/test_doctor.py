@@ -1,0 +1,143 @@
+"""``agentbus doctor`` finds what a realm lacks, changes nothing, and is satisfied after its remedies."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import time
+from contextlib import asynccontextmanager
+
+import nats
+import pytest
+from google.protobuf.wrappers_pb2 import BytesValue
+from structlog.testing import capture_logs
+
+from agentbus import Node, StreamLimits
+from agentbus.messaging import stream_watch
+from agentbus.security.realm import folder, separation
+from tests.nats_server import NatsServer
+from tests.security.realms.world import World
+from tests.waiting import until
+
+DEAD, LOG, DAY_NS = "agentbus_default_dead", "agentbus_default_log", 86400 * 10**9
+
+
+async def agentbus(*words):
+    command = [sys.executable, "-m", "agentbus", *map(str, words), "--json"]
+    return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
+
+
+async def doctor(*words):
+    done = await agentbus("doctor", *words, "--timeout", "10")
+    findings = [json.loads(line) for line in done.stdout.splitlines()]
+    assert done.returncode == bool(findings), done.stderr
+    return findings
+
+
+@pytest.fixture
+def server(tmp_path):
+    server = NatsServer(tmp_path).start()
+    yield server
+    server.kill()
+
+
+async def stream(server, name, **changes):
+    """The settings of a stream, after a plain client has changed some."""
+    client = await nats.connect(server.url)
+    try:
+        config = json.loads((await client.request(f"$JS.API.STREAM.INFO.{name}", b"", 30)).data)["config"]
+        if changes:
+            body = json.dumps({**config, **changes}).encode()
+            config = json.loads((await client.request(f"$JS.API.STREAM.UPDATE.{name}", body, 30)).data)["config"]
+        return config
+    finally:
+        await client.close()
+
+
+@asynccontextmanager
+async def publisher(server, **options):
+    async with Node(server.url, **options) as node:
+        await node.publish(BytesValue(), durable=True, timeout_s=30)
+        yield
+
+
+def logged(logs, event):
+    return [entry for entry in logs if entry["event"] == event]
+
+
+async def test_doctor_names_outdated_streams_and_a_new_node_updates_them(server):
+    async with publisher(server):
+        pass
+    before = await stream(server, DEAD, max_age=7 * DAY_NS), await stream(server, LOG, allow_batched=False)
+    assert [finding["problem"] for finding in await doctor("--url", server.url)] == [
+        f"Stream {LOG} has outdated settings: allow_batched.",
+        f"Dead letters in stream {DEAD} expire after 7 days.",
+    ]
+    assert (await stream(server, DEAD), await stream(server, LOG)) == before
+    with capture_logs() as logs:
+        async with publisher(server):
+            await until(lambda: logged(logs, "an older node's age limit for dead letters was removed"))
+    assert await doctor("--url", server.url) == []
+
+
+async def test_a_running_node_removes_the_age_limit_of_an_older_node_and_keeps_any_other(server, monkeypatch):
+    monkeypatch.setattr(stream_watch, "LOOK_S", 0.01)
+    with capture_logs() as logs:
+        async with publisher(server, durable=StreamLimits(max_age_s=86400.0)):
+            await stream(server, DEAD, max_age=DAY_NS)
+            await until(lambda: logged(logs, "an older node's age limit for dead letters was removed"))
+            assert (await stream(server, DEAD))["max_age"] == 0
+            await stream(server, DEAD, max_age=30 * DAY_NS)
+            await until(lambda: logged(logs, "dead letters expire"))
+            (finding,) = await doctor("--url", server.url)
+    assert finding["remedy"] == f"Run: nats stream edit {DEAD} --max-age 0"
+    assert [entry["days"] for entry in logged(logs, "dead letters expire")] == [30]
+
+
+async def test_doctor_names_a_server_without_jetstream(tmp_path):
+    server = NatsServer(tmp_path, jetstream=False).start()
+    try:
+        (finding,) = await doctor("--url", server.url)
+    finally:
+        server.kill()
+    assert finding["remedy"] == "Enable JetStream for this account, and restart the server."
+
+
+async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp_path, monkeypatch):
+    with monkeypatch.context() as older:
+        present = folder.permissions
+        older.setattr(separation, "KINDS", tuple(kind for kind in separation.KINDS if kind != "content"))
+        older.setattr(folder, "permissions", lambda layout: {**present(layout), "observer": present(layout)["joiner"]})
+        world = World(tmp_path / "my plant")
+    place = world.realm.folder
+    world.start()
+    try:
+        files = {path: path.read_bytes() for path in place.rglob("*") if path.is_file() and path.suffix != ".log"}
+        findings = await doctor(place)
+        assert [finding["problem"] for finding in findings[:4]] == [
+            "Server plant-1 has outdated permissions for the roles observer.",
+            "On server plant-1, the nodes' account does not import plant.content.>.",
+            "On server plant-1, the streams' account does not export plant.content.>.",
+            "Stream agentbus_plant_log does not exist.",
+        ]
+        assert findings[0]["remedy"] == f"Run: agentbus realm push '{place}'"
+        assert {path: path.read_bytes() for path in files} == files
+
+        assert (await agentbus("realm", "push", place)).returncode == 0
+        async with world.enroller(), world.node("camera") as camera:
+            await camera.publish(BytesValue(value=bytes(2_000_000)), durable=True, timeout_s=60.0)
+            assert await doctor(place) == []
+
+        world.realm.renew(int(time.time()) + 60)
+        settings = world.realm.server() / "server.conf"
+        settings.write_text(settings.read_text().replace("max_connections: 4096", "max_connections: 9000"))
+        (finding,) = await doctor(place)
+        assert finding["problem"].endswith("than its files have: max_connections, certificate.")
+        assert finding["remedy"].startswith("Restart it")
+    finally:
+        world.stop()
+
+
+async def test_doctor_refuses_a_folder_together_with_a_url(tmp_path):
+    done = await agentbus("doctor", tmp_path, "--url", "nats://127.0.0.1:1")
+    assert (done.returncode, "Leave out --url" in done.stderr) == (2, True)
