@@ -5,7 +5,13 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 PEERS := .venv-peers
 OLDEST := .venv-oldest
-TORCH := .venv-torch
+RELEASED := .venv-released
+INTEROP := .venv-interop
+PROGRAMS := .venv-programs
+LAST_RELEASE := 423dd8fd
+INTEROP_PACKAGES := torch==2.13.0 transformers==5.27.1 peft==0.22.0 huggingface_hub==2.8.0 gguf==0.19.0 pyarrow==27.0.0
+INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
+INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
 PROTOS = $(shell cd protos && find . -name '*.proto' | sed 's|^\./||' | sort)
 ARGS ?=
 # The whole suite is shared by a worker for each core. A part of it is quicker without their start.
@@ -18,7 +24,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest check bench proto reference docs clients torch format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub check bench proto reference docs format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -62,12 +68,23 @@ reference: $(READY)  ## docs/reference/ from the docstrings, the parsers and the
 docs: $(READY)  ## runs every code block of README and docs/
 	$(BIN)/python -m pytest tests/docs $(ARGS)
 
-clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript (needs Node.js 20 and npm)
+released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
+	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
+
+interop: clients torch llama hub  ## all tests that need large packages or other programs (needs npm and micromamba)
+
+clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
+	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
 	$(BIN)/python -m pytest $(wildcard tests/clients/check_*.py) $(ARGS)
 
-torch: $(READY)  ## learners with modules of torch (1 GB; several with CUDA, which pip takes from PyPI on Linux)
-	@test -d $(TORCH) || $(BIN)/python -m pip install --quiet --target $(TORCH) torch==2.13.0
-	PYTHONPATH=$(TORCH) $(BIN)/python -m pytest tests/learning/check_torch.py $(ARGS)
+torch: $(INTEROP)/.ready  ## federated learning with torch and LoRA
+	$(INTEROP_TEST) $(wildcard tests/interop/check_torch*.py tests/interop/check_lora*.py) $(ARGS)
+
+llama: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## language-model agents with llama-server and a small model
+	$(INTEROP_TEST) $(wildcard tests/interop/check_llama*.py) $(ARGS)
+
+hub: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## the content store with a Hugging Face model, Parquet and kubo
+	$(INTEROP_TEST) $(wildcard tests/interop/check_content*.py) $(ARGS)
 
 format: $(READY)
 	$(BIN)/ruff check --fix .
@@ -85,10 +102,28 @@ $(READY): constraints.txt pyproject.toml
 	$(BIN)/python -m pip install --quiet --no-deps --no-build-isolation -e .
 	@touch $@
 
+$(RELEASED)/.ready: | $(READY)
+	@git cat-file -e $(LAST_RELEASE) || { echo "This needs the repository's history. Run: git fetch --unshallow"; exit 1; }
+	rm -rf $(RELEASED) && mkdir -p $(RELEASED)/source
+	git archive $(LAST_RELEASE) | tar -x -C $(RELEASED)/source
+	$(BIN)/python -m pip install --quiet --no-deps --no-build-isolation --target $(RELEASED) $(RELEASED)/source
+	rm -rf $(RELEASED)/source
+	@touch $@
+
+$(INTEROP)/.ready: | $(READY)
+	$(BIN)/python -m pip install --quiet --upgrade --target $(INTEROP) $(INTEROP_PACKAGES)
+	@touch $@
+
+$(PROGRAMS)/.ready:
+	@command -v micromamba >/dev/null || \
+	    { echo "micromamba is missing. Install it, so that llama-server and kubo can be taken from conda-forge."; exit 1; }
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(PROGRAMS) --channel conda-forge $(INTEROP_PROGRAMS)
+	@touch $@
+
 $(PEERS)/.ready: pyproject.toml
 	$(PYTHON) -m venv $(PEERS)
 	$(PEERS)/bin/python -m pip install --quiet -e '.[bench-peers]'
 	@touch $@
 
 clean:
-	rm -rf $(VENV) $(PEERS) $(OLDEST) $(TORCH) bench/results build/clients
+	rm -rf $(VENV) $(PEERS) $(OLDEST) $(RELEASED) $(INTEROP) $(PROGRAMS) bench/results build/clients

@@ -1,0 +1,86 @@
+"""The last release runs beside this version, and this version opens the data of the last release: ``make released``.
+
+The data is made in each run, because sessions and journals expire by the calendar.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+import agentbus
+from tests.nats_server import NatsServer
+
+PEER = Path(__file__).with_name("peer.py")
+OLD, NEW = "0.1.0", agentbus.__version__
+ORDER = ["rum", 7, ["old"]]
+
+
+@pytest.fixture
+def server(tmp_path):
+    server = NatsServer(tmp_path).start()
+    yield server
+    server.kill()
+
+
+@contextmanager
+def peer(version, role, server, *arguments):
+    """Run a role of the peer, and yield a function that reads its next report."""
+    environment = {**os.environ, "AGENTBUS_HOME": str(server.folder / "home"), "OPENAI_API_KEY": "unused"}
+    environment["PYTHONPATH"] = os.environ["AGENTBUS_RELEASED"] if version == OLD else ""
+    command = [sys.executable, PEER, role, server.url, *arguments]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=server.folder, env=environment, **pipes) as process:
+
+        def read():
+            report = json.loads(process.stdout.readline())
+            assert report.pop("version") == version
+            return report
+
+        try:
+            yield read
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(("serving", "calling"), [(OLD, NEW), (NEW, OLD)])
+def test_requests_streams_events_and_jobs_cross_versions(server, serving, calling):
+    with peer(serving, "serve", server) as served:
+        served()
+        with peer(calling, "call", server) as called:
+            assert called() == {
+                "reply": "tea for 3",
+                "counted": [str(number) for number in range(500)],
+                "spelled": ["t", "e", "a"],
+                "job": "delivered tea",
+            }
+        assert served() == {"booked": ORDER}
+        command = [sys.executable, "-m", "agentbus", "doctor", "--url", server.url, "--json", "--timeout", "30"]
+        doctor = subprocess.run(command, capture_output=True, check=False)
+    problems = [json.loads(line)["problem"] for line in doctor.stdout.splitlines()]
+    assert problems == (["Node server runs a version of agentbus before 0.2.0."] if serving == OLD else [])
+    assert doctor.returncode == len(problems)
+
+
+def test_data_of_the_last_release_opens_completely(server):
+    (server.folder / "model").mkdir()
+    (server.folder / "model/weights.bin").write_bytes(bytes(range(256)) * 8192)
+    with peer(OLD, "store", server) as stored:
+        kept = stored()
+    assert kept["said"] == "one"
+    server.restart(kill=False)
+    with peer(NEW, "reopen", server, kept["turn"], kept["cid"]) as reopened:
+        assert reopened() == {
+            "booked": ORDER,
+            "journal": ["t", "e", "a"],
+            "session": "one+two",
+            "budget": "spent",
+            "rounds": [3, 4, 5],
+            "weight": 5.0,
+            "replayed": "one",
+        }
+    assert (server.folder / "copy/weights.bin").read_bytes() == (server.folder / "model/weights.bin").read_bytes()
