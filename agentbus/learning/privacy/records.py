@@ -27,6 +27,7 @@ import numpy as np
 from ...errors import ConfigurationError
 from ...given import number, shown
 from ..weights import Array, Weights
+from ._secure_random import normal
 
 
 def noisy_gradients(
@@ -42,7 +43,8 @@ def noisy_gradients(
         sigma: the noise's standard deviation, as a multiple of `clip`.
         clip: the greatest Euclidean length of an example's gradient.
         batch: how many examples are drawn on average. The sum is divided by it.
-        rng: for tests. None: a new one from the operating system's secure generator.
+        rng: makes the noise repeatable, for tests. Without it, the noise comes from the operating system's
+            cryptographically secure generator.
 
     Returns:
         Arrays of the shapes of the weights, and of the types of the gradients.
@@ -59,11 +61,10 @@ def noisy_gradients(
         raise ConfigurationError(
             "noisy_gradients: use arrays whose first axis is that of the examples, all equally long"
         )
-    rng = rng or np.random.default_rng()
     squares: Any = sum(np.square(each, dtype=np.float64).sum(tuple(range(1, each.ndim))) for each in gradients)
     factors = clip / np.maximum(np.sqrt(squares), clip)
     found: list[Array] = []
     for each in gradients:
-        total = np.tensordot(factors, each, 1) + rng.normal(0.0, sigma * clip, each.shape[1:])
+        total = np.tensordot(factors, each, 1) + normal(sigma * clip, each.shape[1:], rng)
         found.append((total / batch).astype(each.dtype))
     return found

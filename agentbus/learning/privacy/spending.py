@@ -9,6 +9,7 @@ Needs the extra ``privacy``: ``pip install 'agentbus-network[privacy]'``.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from math import inf
 
 from ...errors import ConfigurationError
@@ -35,13 +36,26 @@ def epsilon(*, sample: float, sigma: float, rounds: int, delta: float) -> float:
     Raises:
         ConfigurationError: an argument is out of its range, or the extra ``privacy`` is missing.
     """
-    sample, delta, rounds = _checked(sample, delta, rounds)
-    sigma = number("epsilon: sigma", sigma)
-    if not sigma >= 0:
-        raise ConfigurationError(f"epsilon: sigma={shown(sigma)}: use a number from 0")
-    if not rounds or not sample:
+    return total_epsilon([(sigma, sample, rounds)], delta)
+
+
+def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) -> float:
+    """Return the epsilon of several groups of rounds together. Each group is ``(sigma, sample, rounds)``.
+
+    The arguments and errors are those of `epsilon`. One round without noise makes the result infinite.
+    """
+    _, delta, _ = _checked(0.0, delta, 0)
+    groups: list[tuple[float, float, int]] = []
+    for sigma, sample, rounds in releases:
+        sample, _, rounds = _checked(sample, delta, rounds)
+        sigma = number("epsilon: sigma", sigma)
+        if not sigma >= 0:
+            raise ConfigurationError(f"epsilon: sigma={shown(sigma)}: use a number from 0")
+        if rounds and sample:
+            groups.append((sigma, sample, rounds))
+    if not groups:
         return 0.0
-    if not sigma:
+    if not all(sigma for sigma, _, _ in groups):
         return inf
     try:
         from dp_accounting import dp_event
@@ -51,7 +65,8 @@ def epsilon(*, sample: float, sigma: float, rounds: int, delta: float) -> float:
             "epsilon needs the package dp-accounting: pip install 'agentbus-network[privacy]'"
         ) from None
     accountant = RdpAccountant(ORDERS)
-    accountant.compose(dp_event.PoissonSampledDpEvent(sample, dp_event.GaussianDpEvent(sigma)), rounds)
+    for sigma, sample, rounds in groups:
+        accountant.compose(dp_event.PoissonSampledDpEvent(sample, dp_event.GaussianDpEvent(sigma)), rounds)
     return float(accountant.get_epsilon(delta))
 
 

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 import numpy as np
 import pytest
+from scipy.stats import kstest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning.privacy.noise import noise
+from agentbus.learning.privacy.noise import clip_change, noise
 from agentbus.learning.privacy.records import noisy_gradients
-from agentbus.learning.privacy.spending import epsilon, sigma_for
+from agentbus.learning.privacy.spending import epsilon, sigma_for, total_epsilon
 
 AT = np.array([1.0, 2.0, 3.0, 4.0], np.float32)
 
@@ -43,10 +45,52 @@ def test_noise_is_new_in_each_round_and_repeatable_only_with_a_seed():
     assert (noise()([AT], [1], AT).vector != noise()([AT], [1], AT).vector).all()
 
 
-@pytest.mark.parametrize("wrong", [{"sigma": -1}, {"sigma": float("nan")}, {"clip": 0}, {"clip": "1"}])
+@pytest.mark.parametrize(
+    "wrong", [{"sigma": -1}, {"sigma": float("nan")}, {"clip": 0}, {"clip": "1"}, {"learners": 0}, {"learners": 2.5}]
+)
 def test_noise_refuses_wrong_arguments(wrong: dict[str, float]):
     with pytest.raises(ConfigurationError, match=next(iter(wrong))):
         noise(**wrong)
+
+
+def test_noise_without_a_seed_is_gaussian_and_made_of_the_secure_bytes_alone(monkeypatch):
+    def draw():
+        monkeypatch.setattr(os, "urandom", np.random.default_rng(5).bytes)
+        (gradient,) = noisy_gradients([np.zeros((0, 3, 3))], sigma=1.0, clip=1.0, batch=1)
+        return gradient, noise(2.0, clip=3.0).expecting(6.0)([], [], np.zeros(100_001)).vector
+
+    (gradient, found), (same_gradient, same) = draw(), draw()
+    assert np.array_equal(found, same)
+    assert np.array_equal(gradient, same_gradient)
+    assert kstest(found, "norm").pvalue > 0.01
+    assert len(np.unique(np.abs(found))) == found.size
+
+
+def test_noise_of_a_resumed_run_is_repeatable_and_new():
+    drawn = [noise(seed=7).resumed(releases)([], [], AT).vector for releases in (0, 1, 2, 2)]
+    assert len({each.tobytes() for each in drawn}) == 3
+    assert np.array_equal(drawn[2], drawn[3])
+
+
+def test_noise_for_a_hidden_sum_equals_noise_for_single_updates():
+    changes = [np.array([30.0, 40, 0, 0]), np.array([0, 0, 0, 0.5])]
+    hidden = noise(seed=3).expecting(5.0).add_to_sum(sum(clip_change(each, 1.0) for each in changes), AT)
+    assert hidden == pytest.approx(noise(seed=3).expecting(5.0)([AT + each for each in changes], [1, 9], AT).vector)
+
+
+@pytest.mark.parametrize(("size", "length"), [(0.0, 0.0), (1e-300, 0.0), (0.25, 0.5), (10.0, 2.0), (-1e308, 2.0)])
+def test_clip_change_limits_the_length_of_any_finite_change(size, length):
+    assert np.linalg.norm(clip_change(np.full(4, size), 2.0)) == pytest.approx(length)
+
+
+def test_total_epsilon_composes_rounds_with_different_noise():
+    assert total_epsilon([(4, 0.1, 30), (4, 0.1, 70)], 1e-5) == pytest.approx(total_epsilon([(4, 0.1, 100)], 1e-5))
+    # Without sampling, 1 / sigma^2 adds up over the rounds.
+    assert total_epsilon([(2, 1, 1), (4, 1, 12)], 1e-5) == pytest.approx(
+        epsilon(sample=1, sigma=1, rounds=1, delta=1e-5)
+    )
+    assert total_epsilon([(4, 1, 5), (0, 1, 1)], 1e-5) == float("inf")
+    assert total_epsilon([(0, 1, 0)], 1e-5) == total_epsilon([], 1e-5) == 0
 
 
 def test_epsilon_is_that_of_the_literature():
