@@ -6,6 +6,8 @@ from argparse import SUPPRESS, ArgumentParser, Namespace
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, cast
 
+from agentbus.observability._terminal import listed_name
+
 from .output import line, record
 
 
@@ -35,4 +37,4 @@ def tell(arguments: Namespace, told: Mapping[str, Any]) -> None:
     for name, value in told.items():
         shown = ", ".join(map(str, cast("list[object]", value))) if isinstance(value, list) else str(value)
         if shown:
-            line(f"{name.replace('_', ' '):<15} {shown}")
+            line(f"{name.replace('_', ' '):<15} {listed_name(shown)}")

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import sys
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from math import inf
 from typing import Any
+
+from agentbus.observability._terminal import shell_command
 
 from .failures import UsageError
 
@@ -65,7 +66,7 @@ def settle(arguments: Namespace) -> None:
 
 def again(arguments: Namespace, *words: str) -> str:
     """A command for the same realm, as a shell takes it. A URL that may hold a password is not told again."""
-    return shlex.join(("agentbus", *words, *arguments.link))
+    return shell_command("agentbus", *words, *arguments.link)
 
 
 def add_types(parser: ArgumentParser) -> None:

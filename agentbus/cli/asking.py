@@ -16,13 +16,13 @@ from functools import partial
 from agentbus.errors import DeadlineExceeded, Unauthorized
 from agentbus.messaging.calls import WITHOUT_FRAMES
 from agentbus.messaging.inbound import JSON_CONTENT, PART, PARTS, foreign_error, header
+from agentbus.observability._terminal import json_text
 from agentbus.transports.transport import Headers
 
 from . import output
 from .answering import endpoint_of, link_of
 from .arguments import read_json
 from .decoding import as_text
-from .failures import printable
 from .known_types import KnownTypes, load_types
 from .link import Link
 from .requesting import Asker, asker, parts_of
@@ -110,8 +110,5 @@ async def _signed(
 
 
 def _print(value: object, as_json: bool) -> None:
-    if as_json or not output.on_terminal():
-        output.line(json.dumps(value) if as_json else output.compact(value))
-        return
-    for row in json.dumps(value, ensure_ascii=False, indent=2).split("\n"):
-        output.line(printable(row))
+    indent = 2 if output.on_terminal() and not as_json else None
+    output.line(json_text(value, indent=indent, ensure_ascii=as_json))

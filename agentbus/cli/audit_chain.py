@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from argparse import Namespace
 
+from agentbus.observability._terminal import shell_word
+
 from . import output
 from .auditing import Shown, print_records, types_for
 from .explaining import GUIDES, can_write
@@ -16,7 +18,8 @@ def show_chain(arguments: Namespace) -> int:
     first = first_of(shown.entries, arguments.about)
     found = [each for index in members(shown.entries, first) for each in shown.records(index, 1)]
     if not found:
-        output.note(f"no record is about {arguments.about!r}: agentbus audit show {arguments.folder} shows the ids")
+        folder = shell_word(arguments.folder)
+        output.note(f"no record is about {arguments.about!r}: agentbus audit show {folder} shows the ids")
         return 1
     if arguments.json:
         print_records(arguments, found, known, head=True)

@@ -14,6 +14,7 @@ from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import NOTE, Checkpoint, Key, Note, Reader, Record, Report, open_checkpoint, read_record, verify
 from agentbus.ledger.contents import content_of
 from agentbus.ledger.merkle import leaf_hash, verify_inclusion
+from agentbus.observability._terminal import shell_word
 
 from . import output
 from .failures import UsageError, printable
@@ -185,7 +186,7 @@ class Shown:
     def ended(self) -> int:
         """Tells what was not verified; the exit status."""
         if self._wrong:
-            output.note(f"the log was altered: agentbus audit verify {self._arguments.folder}")
+            output.note(f"the log was altered: agentbus audit verify {shell_word(self._arguments.folder)}")
         elif not self._signed:
             output.note("the checkpoint's signature was not verified: give the log's key with --key")
         return 1 if self._wrong else 0

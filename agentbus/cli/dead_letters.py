@@ -4,20 +4,29 @@ from __future__ import annotations
 
 from argparse import Namespace
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from agentbus.declared.codec import DescribeTypes, TypeDescriptions
+from agentbus.errors import AgentBusError
 from agentbus.messaging.dead_letters import DeadLetter
+from agentbus.messaging.inbound import is_json
 from agentbus.observability import logs
 from agentbus.runtime.node import Node
 
 from . import output
-from .decoding import open_body, type_in
+from .answering import link_of
+from .decoding import Seen, open_body, type_in
+from .describing import ANSWER_S, described_by, search_type
 from .failures import printable
-from .known_types import load_types
+from .known_types import KnownTypes, load_types
 from .link import START_S, own_name
+from .wire_dump import fields_of
 
 COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
 PAGE = 256
@@ -47,12 +56,16 @@ async def show(arguments: Namespace) -> None:
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     async with _node(arguments) as node:
         letter = await node.dead_letters.show(arguments.numbers[0])
+        kind = type_in(letter.subject)
+        if kind and known.get(kind) is None:
+            await _learn_type(node, arguments, kind, known)
+    known.add_own()
     look = None
     if arguments.identity is not None:
         from .verifying import Onlooker
 
         look = partial(Onlooker(arguments.identity).look, at_s=letter.time_s)
-    seen = [message.as_json() for message in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
+    seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
     told = {**_as_json(letter), "messages": seen}
     if arguments.json:
         output.record(told)
@@ -62,6 +75,35 @@ async def show(arguments: Namespace) -> None:
             output.line(f"{name:<9} {printable(str(value))}")
     for message in seen:
         output.line(output.compact(message.get("message", message)))
+        if "unknown_fields" in message:
+            output.line(f"fields that do not fit the type: {output.compact(message['unknown_fields'])}")
+    if known.get(kind) is None and any("note" in message for message in seen):
+        output.note(f"No running agent knows the type {kind}. To see field names, give --import MODULE.")
+
+
+async def _learn_type(node: Node, arguments: Namespace, kind: str, known: KnownTypes) -> None:
+    """Add the type to `known` if a running agent can describe it. The letter is shown in any case."""
+    link = link_of(node, arguments)
+
+    async def ask(agent: str) -> FileDescriptorSet:
+        if arguments.identity is None:
+            return await described_by(link, arguments.realm, agent, [kind])
+        return (await node.request(DescribeTypes(types=[kind]), TypeDescriptions, to=agent, timeout_s=ANSWER_S)).files
+
+    with suppress(AgentBusError):
+        if found := await search_type(link, arguments.realm, kind, ask):
+            known.add_set(found, f"the description of {kind}")
+
+
+def _described(seen: Seen, known: KnownTypes) -> dict[str, Any]:
+    """The message for JSON. Values that the present type does not read are added by number."""
+    described = seen.as_json()
+    kind = known.get(seen.type)
+    if kind is not None and not seen.note and not is_json(seen.headers):
+        numbers = {field.field_number for field in UnknownFieldSet(kind.FromString(seen.body))}
+        if unknown := [field for field in fields_of(seen.body) or () if field[0] in numbers]:
+            described["unknown_fields"] = unknown
+    return described
 
 
 async def retry(arguments: Namespace) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging.inbound import PART, PARTS, header, is_json
 from agentbus.messaging.messages import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
+from agentbus.observability._terminal import json_text, printable_lines
 from agentbus.subjects import type_name
 from agentbus.transports.transport import Headers
 
@@ -90,7 +91,7 @@ class Seen:
     def _said(self) -> str:
         if not self.note:
             own = self.type.startswith(_OWN) and type_in(self.subject) != self.type
-            text = json.dumps(self.message, ensure_ascii=False)
+            text = json_text(self.message)
             return f"{self.type.removeprefix(_OWN)} {text}" if own else text
         shown = self.body[:SHOWN_BYTES].hex() + ("…" if len(self.body) > SHOWN_BYTES else "")
         dump = " ".join(
@@ -211,4 +212,4 @@ def as_text(body: bytes) -> object:
     try:
         return cast("object", json.loads(text, parse_constant=str))
     except (ValueError, RecursionError):
-        return text if all(c.isprintable() or c.isspace() for c in text) else None
+        return text if printable_lines(plain := text.replace("\r", "")) == plain else None

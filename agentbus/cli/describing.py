@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.message import DecodeError
 
 from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
@@ -16,7 +18,7 @@ from agentbus.subjects import Subjects, check_name
 from .census import Census
 from .known_types import KnownTypes
 from .link import Link, linked
-from .services import read_services
+from .services import Service, read_services
 
 if TYPE_CHECKING:
     from agentbus.runtime.identity_protocol import NodeIdentity
@@ -119,8 +121,8 @@ class Learner:
         if source and await self._ask(source, kind, self._known):
             return
         for service in read_services(await self._link.collect("$SRV.INFO", timeout_s=ANSWER_S, census=Census()), ()):
-            told = " ".join(service.behaviors.values()).replace(",", " ").split()
-            if service.realm == self._realm and kind in told and await self._ask(service.name, kind, self._known):
+            handles = service.realm == self._realm and _handles(service, kind)
+            if handles and await self._ask(service.name, kind, self._known):
                 return
 
     async def _ask(self, agent: str, kind: str, known: KnownTypes) -> bool:
@@ -130,6 +132,36 @@ class Learner:
         except (AgentBusError, ConfigurationError):
             return False
         return known.get(kind) is not None
+
+
+async def search_type(link: Link, realm: str, kind: str, ask: Callable[[str], Awaitable[FileDescriptorSet]]) -> bytes:
+    """Return the descriptor set of a type from any running agent that knows it, or empty bytes.
+
+    Agents that handle the type are preferred. Any agent can describe the types that its process has imported, so one
+    agent of each other node is asked as well.
+
+    Args:
+        ask: returns the named agent's description of the type.
+    """
+    answers = await link.collect("$SRV.INFO", timeout_s=ANSWER_S, census=Census())
+    agents = [each for each in read_services(answers, ()) if each.realm == realm]
+    handlers = [each.name for each in agents if _handles(each, kind)]
+    others = {each.node: each.name for each in agents}.values()
+
+    async def described(agent: str) -> bytes:
+        try:
+            return (await ask(agent)).SerializeToString()
+        except (AgentBusError, DecodeError):
+            return b""
+
+    for names in (handlers, others):
+        if found := next(filter(None, await asyncio.gather(*map(described, dict.fromkeys(names)))), b""):
+            return found
+    return b""
+
+
+def _handles(service: Service, kind: str) -> bool:
+    return kind in " ".join(service.behaviors.values()).replace(",", " ").split()
 
 
 def _read(seen: Seen, known: KnownTypes) -> Seen:

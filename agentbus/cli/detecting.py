@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import io
-import json
 import os
 import sys
 from argparse import Namespace
@@ -28,6 +27,8 @@ from agentbus.detection.tables import (
     encoding_of,
     marked_encoding,
 )
+from agentbus.detection.tables._formats import START_BYTES, check_is_text
+from agentbus.observability._terminal import json_text
 
 from . import output
 from .failures import UsageError
@@ -63,9 +64,10 @@ def detect(arguments: Namespace) -> None:
     detector = make(arguments.detector, len(columns))
     wanted = (arguments.time, *columns)
     with ExitStack() as stack:
-        live = arguments.file == "-"
-        text = stack.enter_context(_standard_input() if live else _text(arguments.file))
-        table = Table(text, "standard input" if live else arguments.file, wanted)
+        live = arguments.file == "-" or not os.path.isfile(arguments.file)
+        name = "standard input" if arguments.file == "-" else arguments.file
+        text = stack.enter_context(_stream(arguments.file, name) if live else _text(name))
+        table = Table(text, name, wanted)
         cells = Cells(table, wanted, Times(arguments.dates, arguments.unit))
         if not live:
             cells.look_ahead(stack.enter_context(_text(arguments.file)))
@@ -159,14 +161,18 @@ def _has_digit(text: str) -> bool:
 
 
 @contextmanager
-def _standard_input() -> Generator[TextIO, None, None]:
-    source = sys.stdin.buffer
-    start = cast("io.BufferedReader", source).peek(4)
-    wrapper = io.TextIOWrapper(source, encoding=marked_encoding(start), newline="")
-    try:
+def _stream(file: str, name: str) -> Generator[TextIO, None, None]:
+    """Standard input, a pipe or a device, which can be read only once and may never end."""
+    with ExitStack() as stack:
+        try:
+            source = sys.stdin.buffer if file == "-" else stack.enter_context(open(file, "rb"))
+            start = cast("io.BufferedReader", source).peek(START_BYTES)
+        except OSError as error:
+            raise UsageError(f"{name}: {error.strerror}") from None
+        check_is_text(start, name)
+        wrapper = io.TextIOWrapper(source, encoding=marked_encoding(start), newline="")
+        stack.callback(wrapper.detach)
         yield wrapper
-    finally:
-        wrapper.detach()
 
 
 @contextmanager
@@ -215,6 +221,6 @@ def _json(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None
             column: value if isfinite(value) else None  # JSON has neither NaN nor infinity
             for column, value in zip(columns, record.values, strict=True)
         }
-        out.write(json.dumps({TIME: record.texts[0], **values, "score": score}) + "\n")
+        out.write(json_text({TIME: record.texts[0], **values, "score": score}, ensure_ascii=True) + "\n")
 
     return write

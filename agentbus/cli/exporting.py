@@ -27,7 +27,8 @@ def exported(module: str) -> tuple[list[FileDescriptorProto], Mapping[str, str]]
     there = vars(import_here(module)).values()
     kinds = {name: made for name, made in declared().items() if made in there or made.__module__ == module}
     if not kinds:
-        raise AgentNotFound(f"module {module!r} declares no message: write `class Reading(Message): ...` there")
+        declaration = 'class Reading(Message, package="climate"): ...'
+        raise AgentNotFound(f"module {module!r} declares no message: write `{declaration}` there")
     return files_of(made.DESCRIPTOR for made in kinds.values()), {
         name: made.__doc__ or "" for name, made in declared().items()
     }
@@ -49,6 +50,8 @@ def write_protos(
         if not file.name.startswith("google/protobuf/")
     }
     for path in texts:
+        if not path.is_relative_to(out) or ".." in path.relative_to(out).parts or path.anchor != out.anchor:
+            raise ConfigurationError(f"the agent names a file outside of --out, {str(path)!r}. Nothing was written.")
         if path.exists() and not path.read_text("utf-8", "replace").startswith(_MADE):
             raise ConfigurationError(f"{path} is there, and not of this command: name another folder with --out")
     try:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
-from shlex import quote
 from typing import Any, cast
 
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
+
+from agentbus.observability._terminal import json_text, shell_word
 
 FIELDS = 5
 """Fields that an example has at most."""
@@ -38,8 +38,8 @@ def example(kind: Descriptor, given: object = None) -> str:
     if kind.full_name.startswith("google.protobuf.") and isinstance(given, dict):
         given = cast("dict[str, object]", given).get("value")  # as of a message with that field
     if kind.full_name == "google.protobuf.StringValue" and isinstance(given, str | int | float):
-        return quote(json.dumps(str(given), ensure_ascii=False))
-    return quote(json.dumps(_message(kind, DEPTH)))
+        return shell_word(json_text(str(given)))
+    return shell_word(json_text(_message(kind, DEPTH)))
 
 
 def _message(kind: Descriptor, depth: int) -> object:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
+from ._input import STANDARD_INPUT, read_input
 from .failures import UsageError
 
 M = TypeVar("M")
@@ -41,12 +40,9 @@ def read_texts(text: str | None, file: str | None) -> list[Text]:
     """What is to be sent in turn. Raises `UsageError`."""
     if text is not None and file is not None:
         raise UsageError("the messages are in --data: leave the JSON out")
-    if file is None:
-        return _in(sys.stdin.buffer.read(), "standard input") if text == "-" else [Text("{}" if text is None else text)]
-    try:
-        return _in(sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes(), file)
-    except OSError as error:
-        raise UsageError(f"no messages in {file!r}: {error.strerror}") from None
+    if file is None and text != "-":
+        return [Text("{}" if text is None else text)]
+    return _in(read_input("-"), STANDARD_INPUT) if file is None or file == "-" else _in(read_input(file), file)
 
 
 def told_as_text(texts: Sequence[Text]) -> str:
@@ -60,14 +56,8 @@ def told_as_text(texts: Sequence[Text]) -> str:
     return f"{first}{others} is sent as text: the message's number is {{{{number}}}}, its remainder {{{{number%100}}}}"
 
 
-def _in(content: bytes, name: str) -> list[Text]:
-    """The messages of a file: in any encoding of Unicode, with or without a byte order mark."""
-    encoding = json.detect_encoding(content)
-    try:
-        text = content.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise UsageError(f"{name}, line {line}: not {encoding.upper()}: save the file as UTF-8") from None
+def _in(text: str, name: str) -> list[Text]:
+    """The messages in the text of a file."""
     try:
         whole: Any = json.loads(text)
     except (ValueError, RecursionError):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -11,6 +10,7 @@ from typing import Any, cast
 from agentbus.errors import SchemaMismatch
 from agentbus.ledger import Kind, Record
 from agentbus.ledger.rules import DECISION
+from agentbus.observability._terminal import json_text, printable
 
 from .decoding import as_text
 from .known_types import KnownTypes
@@ -55,7 +55,7 @@ def content(record: Record, known: KnownTypes) -> object:
         except SchemaMismatch:
             return None
     text = as_text(record.payload) if record.payload else None
-    if isinstance(text, str) and not text.isprintable() and fields_of(record.payload) is not None:
+    if isinstance(text, str) and printable(text) != text and fields_of(record.payload) is not None:
         return None  # a message of an unknown type, whose numbers and lengths happen to be white space
     return text
 
@@ -172,4 +172,4 @@ def _facts(record: Record) -> Mapping[str, Any]:
 
 def _quoted(value: object) -> str:
     """A value in JSON, so that nothing in a text looks like its end. (Large numbers of messages are texts in JSON.)"""
-    return value if isinstance(value, str) and value.isdecimal() else json.dumps(value, ensure_ascii=False)
+    return value if isinstance(value, str) and value.isdecimal() else json_text(value)

@@ -10,6 +10,8 @@ from time import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from agentbus.observability._terminal import shell_word
+
 from .acts import tell
 from .failures import UsageError
 from .founding import check_founded, demands_of, files_of, layout_of
@@ -65,7 +67,8 @@ def _warn(realm: RealmFolder) -> None:
 
     left = end_of(realm.certificate) - datetime.now(UTC)
     if left < SOON:
-        note(f"warning: the server's certificate ends in {left.days} days: agentbus realm renew {realm.folder}")
+        folder = shell_word(realm.folder)
+        note(f"warning: the server's certificate ends in {left.days} days: agentbus realm renew {folder}")
 
 
 async def _serve(arguments: Namespace, realm: RealmFolder) -> None:

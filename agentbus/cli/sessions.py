@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from agentbus.conversations import sessions
 from agentbus.conversations.chat import Said
 from agentbus.errors import AgentNotFound
+from agentbus.observability._terminal import listed_name
 from agentbus.subjects import check_name
 
 from . import output
@@ -24,7 +25,12 @@ async def ls(arguments: Namespace) -> None:
     async with a_node(arguments) as node:
         found = await sessions.list_sessions(node.transport, node.subjects.realm, agent)
     rows = [
-        (each.agent, each.name, str(each.size), datetime.fromtimestamp(each.changed_s, UTC).isoformat(" ", "seconds"))
+        (
+            each.agent,
+            listed_name(each.name),
+            str(each.size),
+            datetime.fromtimestamp(each.changed_s, UTC).isoformat(" ", "seconds"),
+        )
         for each in found
     ]
     if not arguments.json:

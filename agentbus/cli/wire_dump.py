@@ -8,6 +8,8 @@ from __future__ import annotations
 import math
 import struct
 
+from agentbus.observability._terminal import printable
+
 Field = tuple[int, str, int | float | str]
 """Number, kind (``varint``, ``fixed64``, ``fixed32``, ``text``, ``bytes``) and value: bytes as hex digits."""
 Fields = list[Field]
@@ -62,7 +64,7 @@ def _bytes(content: bytes) -> tuple[str, str]:
         text = content.decode()
     except UnicodeDecodeError:
         text = "\x00"
-    if text.isprintable():
+    if printable(text) == text:
         return "text", text if len(text) <= _SHOWN else f"{text[:_SHOWN]}…"
     shown = content[:_SHOWN].hex()
     return "bytes", shown if len(content) <= _SHOWN else f"{shown}… ({len(content)} bytes)"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import reprlib
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from enum import Enum
 from numbers import Real
 from typing import Any, TypeVar, cast
@@ -20,7 +20,7 @@ from google.protobuf.message import Message
 from ..errors import DefinitionError, SchemaMismatch, meant
 from ._descriptors import OWN_JSON_FORM, TIMESTAMP, is_repeated, is_wrapper, map_fields
 from ._scalars import as_string, map_key, scalar, unexpected
-from ._times import rfc3339
+from ._times import timestamp
 
 M = TypeVar("M", bound=Message)
 
@@ -161,10 +161,8 @@ def _fill_well_known(message: Any, value: Any) -> None:
             message.FromTimedelta(value)
         else:
             json_format.ParseDict(_json_value(value, 0), message)
-    elif isinstance(value, datetime):
-        message.FromDatetime(value.replace(tzinfo=UTC) if value.utcoffset() is None else value)
-    elif isinstance(value, str):
-        message.FromJsonString(rfc3339(value))
+    elif isinstance(value, datetime | str):
+        message.CopyFrom(timestamp(value))
     else:
         raise unexpected("a datetime or a string such as '2026-01-31T12:00:00Z'", value)
 

@@ -6,7 +6,9 @@ protobuf accepts only strict RFC 3339, and its error for a missing time zone doe
 from __future__ import annotations
 
 import re
-from datetime import datetime
+from datetime import UTC, datetime
+
+from google.protobuf.timestamp_pb2 import Timestamp
 
 _TIME = re.compile(
     r"(?P<date>\d{4}-\d\d-\d\d)"
@@ -14,6 +16,16 @@ _TIME = re.compile(
     r" ?(?:(?P<utc>Z|UTC)|(?P<hours>[+-]\d\d)(?::?(?P<minutes>\d\d))?)?)?",
     re.ASCII | re.IGNORECASE,
 )
+
+
+def timestamp(time: datetime | str) -> Timestamp:
+    """Convert a time string, or a `datetime`, which is UTC if it has no zone. Raises `ValueError`."""
+    converted = Timestamp()
+    if isinstance(time, str):
+        converted.FromJsonString(rfc3339(time))
+    else:
+        converted.FromDatetime(time.replace(tzinfo=UTC) if time.utcoffset() is None else time)
+    return converted
 
 
 def rfc3339(text: str) -> str:

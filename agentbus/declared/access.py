@@ -7,13 +7,15 @@ not set gives the zero value and not None. An enum's value is a plain number. Li
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from typing import Any, cast
 
 from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
-from .types import Shape
+from ._times import timestamp
+from .types import TIMESTAMP, Shape
 
 _BASE: Any = DescriptorProto.__mro__[1]
 """The class that has the fields of all messages."""
@@ -66,11 +68,43 @@ def _getter(views: Mapping[str, Callable[[Message, Any], Any]]) -> Any:
     return read
 
 
+def accept_time_strings(kind: Any, shapes: Mapping[str, Shape]) -> None:
+    """Let the constructor of a declared class take strings for its time fields."""
+    times = [name for name, shape in shapes.items() if shape.kind.type_name == TIMESTAMP.type_name]
+    if not times:
+        return
+    initialize = kind.__init__
+
+    def convert_and_initialize(self: Message, /, **values: Any) -> None:
+        for name in times:
+            if name in values:
+                values[name] = _with_timestamps(self, name, values[name])
+        initialize(self, **values)
+
+    kind.__init__ = convert_and_initialize
+
+
+def _with_timestamps(message: Message, name: str, value: Any) -> Any:
+    """Convert the value of a time field, or of a list or map of times. Raises a `ValueError` that names the field."""
+    if isinstance(value, str | datetime):
+        try:
+            return timestamp(value)
+        except ValueError as error:
+            raise ValueError(f"{type(message).__name__}.{name}: {error}") from None
+    if isinstance(value, dict):
+        return {key: _with_timestamps(message, name, item) for key, item in cast("dict[Any, Any]", value).items()}
+    if isinstance(value, list | tuple):
+        return [_with_timestamps(message, name, item) for item in cast("Sequence[Any]", value)]
+    return value
+
+
 def _setter(shapes: Mapping[str, Shape]) -> Any:
     get, put = _BASE.__getattribute__, _BASE.__setattr__
 
     def write(self: Message, name: str, value: Any) -> None:
         shape = shapes.get(name)
+        if shape is not None and isinstance(value, str) and shape.kind.type_name == TIMESTAMP.type_name:
+            value = _with_timestamps(self, name, value)
         if shape is not None and shape.repeated:
             copied = type(self)(**{name: value})  # raises what the constructor does, before anything is lost
             self.ClearField(name)

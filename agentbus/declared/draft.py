@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from ..errors import DefinitionError
 from .fields import MISSING, FieldOptions
 from .numbers import RESERVED, number_of
-from .types import MESSAGE, Kind, Reader, Shape
+from .types import MESSAGE, Kind, Reader, Shape, unknown_name
 
 FOLDER = "declared/"
 """Where the names of described files begin, so that they are those of no ``.proto`` file."""
@@ -53,7 +53,7 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
         DefinitionError: anything that a message cannot be.
     """
     _check_names(name, package)
-    annotations = _annotations(body)
+    annotations = _annotations(name, body)
     _check_rest(name, annotations, body)
     full_name = f"{package}.{name}" if package else name
     file = FileDescriptorProto(name=f"{FOLDER}{full_name}.proto", package=package, syntax="proto3")
@@ -78,11 +78,14 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
     return Draft(file, shapes)
 
 
-def _annotations(body: Mapping[str, Any]) -> Mapping[str, object]:
+def _annotations(name: str, body: Mapping[str, Any]) -> Mapping[str, object]:
     evaluate: Callable[[int], Mapping[str, object]] | None = body.get("__annotate_func__") or body.get("__annotate__")
     if "__annotations__" in body or evaluate is None:
         return body.get("__annotations__", {})
-    return evaluate(1)  # Python 3.14 works annotations out when they are asked for
+    try:
+        return evaluate(1)  # Python 3.14 evaluates annotations on demand
+    except NameError as error:
+        raise DefinitionError(f"{name}: {unknown_name(error.name or str(error), name)}") from None
 
 
 def _is_name(text: str) -> bool:

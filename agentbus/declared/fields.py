@@ -54,13 +54,14 @@ if TYPE_CHECKING:
         @overload
         def __get__(self, instance: object, owner: type | None = None) -> Timestamp: ...
         def __get__(self, instance: object, owner: type | None = None) -> Any: ...
-        def __set__(self, instance: object, value: datetime | Timestamp) -> None: ...
+        def __set__(self, instance: object, value: datetime | Timestamp | str) -> None: ...
 
 else:
 
     class Time:
         """A field that holds a moment: ``at: Time``.
 
-        It takes a `datetime` or a ``google.protobuf.Timestamp``, and gives a `Timestamp`: ``ToDatetime(UTC)`` makes a
-        `datetime` of it. A `datetime` without a time zone is taken for UTC, as protobuf does.
+        The field takes a `datetime`, a ``google.protobuf.Timestamp``, or a string with a time zone such as
+        ``"2026-01-31 12:00:00Z"``. It reads as a `Timestamp`, whose ``ToDatetime(UTC)`` returns a `datetime`. A
+        `datetime` without a time zone is UTC, as in protobuf.
         """

@@ -9,21 +9,25 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Any, dataclass_transform
+from typing import TYPE_CHECKING, Any, cast, dataclass_transform
 
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message as ProtobufMessage
 from google.protobuf.message_factory import GetMessageClass
 from google.protobuf.reflection import GeneratedProtocolMessageType
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import DefinitionError
+from ._changed_types import check_when_parsing
 from ._default_package import unreported
-from .access import KEPT, access
+from .access import KEPT, accept_time_strings, access
 from .draft import drafted
 from .fields import field
+from .types import MESSAGE
 
 NOTEBOOK = "notebook"
 """The package of what is declared in no file."""
@@ -40,9 +44,7 @@ class _Declaration(type):
             return super().__new__(cls, name, bases, body)
         if len(bases) > 1:
             others = ", ".join(base.__name__ for base in bases if base is not Message)
-            raise DefinitionError(
-                f"class {name}: a message has no base but Message: declare the fields of {others} in it"
-            )
+            raise _inheritance_error(name, others)
         return _declare(name, body, package, sys._getframe(1))  # pyright: ignore[reportPrivateUsage]
 
     def __instancecheck__(cls, instance: object) -> bool:
@@ -78,6 +80,25 @@ else:
         """
 
 
+def _inheritance_error(name: str, bases: str) -> DefinitionError:
+    return DefinitionError(
+        f"class {name} cannot inherit from {bases}, because protobuf messages have no inheritance. Derive it from "
+        f"Message alone, and declare the fields of {bases} in it again."
+    )
+
+
+def _refuse_declared_bases(name: str, bases: tuple[type, ...], /, **_: object) -> dict[str, object]:
+    if inherited := [base.__name__ for base in bases if issubclass(base, Message)]:
+        raise _inheritance_error(name, ", ".join(inherited))
+    return {}
+
+
+# `class B(A)` calls the metaclass of A, which must be exactly protobuf's own. That metaclass fails with "type() takes
+# at most 3 arguments". Python calls `__prepare__` first, and the hook changes nothing for other class statements.
+with suppress(TypeError):  # a build of protobuf whose types are immutable keeps its own error
+    cast("Any", type(Timestamp)).__prepare__ = staticmethod(_refuse_declared_bases)
+
+
 def declared() -> Mapping[str, type[ProtobufMessage]]:
     """The declared classes, by full name."""
     return {name: made for name, (_, made) in _declared.items()}
@@ -111,6 +132,8 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
     if any(shape.key for shape in draft.shapes.values()):
         for entry in descriptor.nested_types:  # the protobuf that is written in Python looks for the classes of maps
             GetMessageClass(entry)
+    accept_time_strings(made, draft.shapes)
+    check_when_parsing(made, nested=any(shape.key or shape.kind.type == MESSAGE for shape in draft.shapes.values()))
     _declared[full_name] = description, made
     if by_default:
         unreported.add(full_name)

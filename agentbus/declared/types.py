@@ -163,10 +163,7 @@ class Reader:
             # The text stands in the program's own source, and Python itself would evaluate it: it is never a message's.
             return eval(_compiled(annotation), frame.f_globals, self._names)
         except NameError as error:
-            name = error.name or annotation
-            raise DefinitionError(
-                f"{name!r} is not known where the class is declared: import it there, and not below `if TYPE_CHECKING:`"
-            ) from None
+            raise DefinitionError(unknown_name(error.name or annotation, self._message.name)) from None
 
     def _kind(self, annotation: object) -> Kind:
         while (meant := self._meant(annotation)) is not annotation:
@@ -232,6 +229,16 @@ class Reader:
             own += "_"
         self._taken.add(own)
         return self._message.nested_type.add(name=own), f"{self._full_name}.{own}"
+
+
+def unknown_name(name: str, message: str) -> str:
+    """The error for an annotation that names something undefined, in the declaration of `message`."""
+    if name == message:
+        return f"{name!r} does not exist yet inside its own declaration. Write the annotation in quotes."
+    return (
+        f"{name!r} is not known where the class is declared, and a message cannot have a forward reference. "
+        f"Declare {name} before {message}, or import it outside of `if TYPE_CHECKING:`."
+    )
 
 
 def _plain(annotation: Any) -> object:

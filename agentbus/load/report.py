@@ -8,7 +8,9 @@ from math import inf
 
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
+from ..observability._terminal import printable
 from . import chart
 from .conditions import Condition
 from .finding import Finding
@@ -29,7 +31,10 @@ def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[
     heading = "since it was due" if since_sent is not None else "since it was sent (no schedule: not corrected)"
     rows = {heading: since_due, **({"since it was sent": since_sent} if since_sent is not None else {}), **(more or {})}
     for name, measured in rows.items():
-        table.add_row(name, *(f"{value:,.3f}" if measured.count else "-" for value in measured.summary().values()))
+        table.add_row(
+            Text(printable(name)),
+            *(f"{value:,.3f}" if measured.count else "-" for value in measured.summary().values()),
+        )
     return table
 
 
@@ -44,14 +49,14 @@ def show(console: Console, found: Found, *, judged: bool = True) -> None:
             table.box, table.pad_edge = None, False
         console.print(table)
     for line in (*_lines(found), *([found.limit.text] if judged else [])):
-        console.print(line, markup=False, highlight=False, soft_wrap=True)
+        console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
 
 
 def _nodes(found: Found) -> Table:
     table = Table("node", "answered" if found.target.answered else "handled", "share", "failed")
     total = sum(good for good, _ in found.nodes.values())
     for name, (good, bad) in found.nodes.items():
-        table.add_row(name, f"{good:,}", f"{good / max(1, total):.1%}", f"{bad:,}")
+        table.add_row(Text(printable(name)), f"{good:,}", f"{good / max(1, total):.1%}", f"{bad:,}")
     return table
 
 

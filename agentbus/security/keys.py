@@ -31,6 +31,7 @@ from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.signing import SigningKey
 
 from ..errors import ConfigurationError, Unauthorized
+from ..observability._terminal import shell_word
 
 SEED_BYTES = 32
 SIGNATURE_BYTES = 64
@@ -178,7 +179,7 @@ def read_private(path: Path) -> str:
     """
     with path.open(encoding="utf-8") as file:
         if os.fstat(file.fileno()).st_mode & 0o077:
-            raise ConfigurationError(f"{path} can be read by others: chmod 600 {path}")
+            raise ConfigurationError(f"{path} can be read by others: chmod 600 {shell_word(path)}")
         return file.read().removeprefix("\ufeff")  # editors put a byte order mark there
 
 

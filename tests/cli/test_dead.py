@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
+
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from agentbus import Agent, Context, Node, on
+from agentbus import Agent, Context, Message, Node, on
+from agentbus.declared.numbers import number_of
+from tests.declared.test_changed_types import declare
+from tests.security.realms.conftest import world, worlds  # noqa: F401
+from tests.security.realms.world import World
 from tests.cli.commands import agentbus
 from tests.nats_server import NatsServer
 from tests.waiting import until
@@ -66,3 +73,54 @@ async def test_wrong_words_are_told_with_the_right_ones(words: tuple[str, ...], 
     done = await agentbus("dead", *words)
     assert done.status == 2
     assert told in done.err
+
+
+class Placed(Message, package="letters"):
+    customer: str
+    quantity: int
+
+
+class Mailer(Agent):
+    @on(Placed, durable="mail", max_deliver=1)
+    async def mail(self, placed: Placed, ctx: Context) -> None:
+        raise KeyError("no address")
+
+
+async def test_show_prints_field_names_whenever_a_running_agent_knows_the_type(server: NatsServer, realm: str) -> None:
+    show = ("dead", "show", "1", "--url", server.url, "--realm", realm)
+    named = '{"customer": "ann", "quantity": "2"}'
+
+    async def shown() -> object:
+        return json.loads((await agentbus(*show)).out.splitlines()[-1])
+
+    async with Node(server.url, realm=realm, agents=[Mailer()]) as node:
+        await node.publish(Placed(customer="ann", quantity=2), durable=True)
+        await until(lambda: node.agent_statistics("mailer").behaviors["mail"].dead_lettered == 1)
+        assert await shown() == json.loads(named)
+    async with Node(server.url, realm=realm, agents=[Shop()]):  # its process has the type, but no handler for it
+        assert await shown() == json.loads(named)
+    alone = await agentbus(*show)
+    assert alone.status == 0
+    assert "ann" in alone.out
+    assert "give --import MODULE" in alone.err
+
+
+async def test_an_event_whose_field_changed_its_type_becomes_a_letter(server: NatsServer, realm: str) -> None:
+    earlier = declare(customer=str, quantity=str)(customer="ann", quantity="two").SerializeToString()
+    async with Node(server.url, realm=realm, agents=[Mailer()]) as node:
+        await node.transport.store(node.subjects.log("letters.Placed"), earlier)
+        await until(lambda: node.agent_statistics("mailer").behaviors["mail"].dead_lettered == 1)
+        shown = await agentbus("dead", "show", "1", "--json", "--url", server.url, "--realm", realm)
+    (letter,) = shown.objects
+    assert "letters.Placed.quantity was written as a string" in letter["reason"]
+    assert letter["messages"][0]["message"] == {"customer": "ann"}
+    assert letter["messages"][0]["unknown_fields"] == [[number_of("quantity"), "text", "two"]]
+
+
+async def test_show_prints_field_names_in_a_realm_with_identities(world: World, tmp_path: Path) -> None:  # noqa: F811
+    world.credentials("admin", "operator").save(tmp_path / "admin.id")
+    async with world.enroller(), world.node("shop", {"mailer": Mailer()}) as node:
+        await node.publish(Placed(customer="ann"), durable=True)
+        await until(lambda: node.agent_statistics("mailer").behaviors["mail"].dead_lettered == 1)
+        shown = await agentbus("dead", "show", "1", "--identity", str(tmp_path / "admin.id"))
+    assert shown.out.splitlines()[-1] == '{"customer": "ann"}'

@@ -362,7 +362,7 @@ def test_what_else_there_is_in_a_class_is_refused():
             class Inner(Message):
                 x: int
 
-    with pytest.raises(DefinitionError, match="no base but Message: declare the fields of Colours in it"):
+    with pytest.raises(DefinitionError, match="cannot inherit from Colours.* declare the fields of Colours in it"):
 
         class Wrong(Message, Colours):
             x: int
@@ -396,3 +396,17 @@ def test_a_package_that_is_none_is_refused(package):
 
         class Wrong(Message, package=package):
             x: int
+
+
+@pytest.mark.parametrize("options", [{}, {"package": "weather"}])
+def test_inheriting_from_a_declared_message_is_refused(options):
+    with pytest.raises(DefinitionError, match=r"class Peak cannot inherit from Place.* declare the fields of Place"):
+
+        class Peak(Place, **options):
+            snow: bool
+
+
+@pytest.mark.parametrize("annotation", ["Later", "list[Later]", list["Later"]])  # noqa: F821
+def test_a_forward_reference_is_refused_with_the_right_order(annotation):
+    with pytest.raises(DefinitionError, match=r"forward reference\. Declare Later before Wrong"):
+        with_field(annotation)

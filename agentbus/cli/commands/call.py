@@ -3,7 +3,7 @@
 TYPE is the request's full or short name, or the name of the behavior that answers it: the agent itself says which there
 are. Its Python code is not needed here. Where the type is known, by --import, --descriptors or --proto, the JSON is
 checked first, misspelt fields too. With --any there is no AGENT: any agent that answers TYPE does. JSON is {} unless
-given; - reads it from standard input. An answer in parts is printed part by part, as it comes.
+given; - reads it from standard input, up to 256 MiB. A streaming reply is printed chunk by chunk, as it arrives.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ def configure(parser: ArgumentParser) -> None:
 def execute(arguments: Namespace) -> int:
     """Asks, and prints the answer."""
     import asyncio
-    import sys
 
+    from .._input import read_input
     from ..asking import ask
 
     agent, kind, text = _words(arguments)
-    asyncio.run(ask(arguments, agent, kind, sys.stdin.read() if text == "-" else text))
+    asyncio.run(ask(arguments, agent, kind, read_input(text) if text == "-" else text))
     return 0
 
 

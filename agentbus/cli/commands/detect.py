@@ -3,7 +3,8 @@
 The header line names the columns; lines above it are skipped. A timestamp is a date and time (2014-04-01 00:00:00;
 without a zone it is UTC) or a number of seconds. Written is a row timestamp,value,score for each record, as it is read;
 a score is from 0, as expected, to 1. A record without a value scores 0. Further columns play no part, unless --columns
-names them, by name or by place, from 1. Standard error tells how the file was understood.
+names them, by name or by place, from 1. Standard error tells how the file was understood. A line may have 16,777,216
+characters. Standard input and pipes may be endless.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--data",
         metavar="FILE",
-        help="messages to send in turn: a JSON object a line, or one array; - for standard input",
+        help="messages to send in turn: a JSON object a line, or one array, 256 MiB at most; - for standard input",
     )
     parser.add_argument(
         "--rate",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
+from agentbus.observability._terminal import shell_word
+
 from ..failures import UsageError
 
 PROJECT = Path(__file__).parents[1] / "project"
@@ -34,16 +36,8 @@ def execute(arguments: Namespace) -> int:
     if arguments.json:
         output.record({"folder": str(folder.absolute()), "files": list(FILES)})
         return 0
-    output.line(_NEXT.format(folder=_quoted(folder)))
+    output.line(_NEXT.format(folder=shell_word(folder)))
     return 0
-
-
-def _quoted(folder: Path) -> str:
-    """The folder as a word of a shell's."""
-    from shlex import quote
-
-    name = str(folder)
-    return quote(f"./{name}" if name.startswith("-") else name)
 
 
 _NEXT = """\

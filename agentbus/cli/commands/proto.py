@@ -11,6 +11,8 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
+from agentbus.observability._terminal import listed_name
+
 from ..arguments import add_link
 from ..failures import UsageError
 
@@ -45,7 +47,7 @@ def execute(arguments: Namespace) -> int:
         record({"written": written})
     else:
         for path in written:
-            line(path)
+            line(listed_name(path))
     return 0
 
 

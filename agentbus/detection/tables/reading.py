@@ -5,15 +5,19 @@ from __future__ import annotations
 import codecs
 import csv
 from collections.abc import Generator, Iterable, Iterator, Sequence
+from functools import partial
 from gzip import GzipFile
 from itertools import chain, islice
 from typing import BinaryIO, NamedTuple
 
+from ._formats import check_is_text
 from .cells import BadInput, cleaned
 
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
 LOOKED_AT = 50
 """Lines among which the header is."""
+MAX_LINE = 16 << 20
+"""Characters in one row, and in the lines up to the header."""
 _MARKS = {
     codecs.BOM_UTF8: "utf-8-sig",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -50,6 +54,7 @@ class Table:
 
     def __init__(self, text: Iterable[str], name: str, wanted: Sequence[str] | None = None) -> None:
         self.name = name
+        self._row_length = 0
         lines = self._lines(text)
         first: list[str] = []
         self.header: list[str] = []
@@ -78,8 +83,10 @@ class Table:
         """The rows below the header, without empty ones. Raises `BadInput`."""
         reader = csv.reader(self._rest, delimiter=self.separator, strict=True, skipinitialspace=True)
         width = len(self.header)
+        self._row_length = 0
         try:
             for cells in reader:
+                self._row_length = 0
                 line = self.skipped + 1 + reader.line_num
                 if not any(map(cleaned, cells)) or cells[0].startswith(_FENCE):
                     continue
@@ -93,8 +100,18 @@ class Table:
             raise BadInput(f"{self.name}, line {self.skipped + 1 + reader.line_num}: {error}") from None
 
     def _lines(self, text: Iterable[str]) -> Iterator[str]:
+        # Iterating over a file would read a line of any length into memory.
+        readline = getattr(text, "readline", None)
+        lines = text if readline is None else iter(partial(readline, MAX_LINE + 1), "")
         try:
-            yield from text
+            for number, line in enumerate(lines, 1):
+                self._row_length += len(line)  # a quoted cell can continue a row on the next line
+                if self._row_length > MAX_LINE:
+                    raise BadInput(
+                        f"{self.name}, line {number}: the line is longer than the limit of {MAX_LINE:,} characters. "
+                        "Give a CSV file with one record on each line."
+                    )
+                yield line
         except UnicodeDecodeError as error:
             raise BadInput(f"{self.name}: not a text in {error.encoding.upper()}: save it as UTF-8") from None
         except OSError as error:
@@ -125,8 +142,13 @@ def marked_encoding(start: bytes) -> str:
 
 
 def encoding_of(source: BinaryIO | GzipFile) -> str:
-    """The encoding of a file, from all of it: UTF-16 or UTF-8, else that of Western Windows."""
+    """The encoding of a file, from all of it: UTF-16 or UTF-8, else that of Western Windows.
+
+    Raises:
+        BadInput: the file is a workbook, an archive or another binary format.
+    """
     start = source.read(_PART)
+    check_is_text(start, str(getattr(source, "name", "the input")))
     if (marked := marked_encoding(start)) != "utf-8":
         return marked
     if b"\0" in start[:2]:

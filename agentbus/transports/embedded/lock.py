@@ -14,6 +14,7 @@ from pathlib import Path
 from weakref import WeakSet
 
 from agentbus.errors import ServerFailed
+from agentbus.observability._terminal import shell_word
 
 _HELD: WeakSet[FileLock] = WeakSet()
 """The descriptors that a forked child must close."""
@@ -94,7 +95,7 @@ def make_private(folder: Path) -> Path:
     if status.st_uid != os.geteuid():
         raise ServerFailed(f"{real} belongs to another user (uid {status.st_uid}): choose another folder")
     if mode := stat.S_IMODE(status.st_mode) & 0o077:
-        raise ServerFailed(f"{real} lets other users in (mode bits {mode:03o}): run `chmod 700 '{real}'`")
+        raise ServerFailed(f"{real} lets other users in (mode bits {mode:03o}): run `chmod 700 {shell_word(real)}`")
     if not str(real).isprintable():
         raise ServerFailed(f"{str(real)!r} has characters that a server's configuration can't spell: choose another")
     return real

@@ -22,10 +22,11 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from nats import errors as nats_errors
-from nats.aio.client import Client
+from nats.aio.client import Client, RawCredentials
 from nats.aio.transport import TcpTransport
 
 from ...errors import ConfigurationError, NotConnected, Unauthorized
+from ._creds import read_creds
 from .endpoint import Endpoint, Server
 from .link import Link, Owner
 from .wire import View
@@ -87,7 +88,7 @@ class _Handshake(Client):
             "user": server.user or None,
             "password": server.password if server.user else None,
             "token": server.token or None,
-            "user_credentials": endpoint.creds_file or None,
+            "user_credentials": RawCredentials(read_creds(endpoint.creds_file)) if endpoint.creds_file else None,
             "nkeys_seed_str": endpoint.nkey_seed or None,
             "tls": context,
             "tls_hostname": endpoint.tls_hostname or None,
@@ -214,7 +215,7 @@ async def open_link(
         link = client.take_over(interests, owner)
         done = True
         return link
-    except (NotConnected, asyncio.CancelledError):
+    except (NotConnected, Unauthorized, asyncio.CancelledError):
         raise
     except ImportError:
         raise ConfigurationError("NKEY credentials need the package nkeys: pip install nkeys") from None

@@ -1,0 +1,99 @@
+"""Input that is endless, or is not text."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import io
+import lzma
+import os
+import tarfile
+import zipfile
+from itertools import chain, islice, repeat
+
+import pytest
+
+from agentbus.cli.detecting import BadInput, read
+from agentbus.detection.tables.reading import MAX_LINE
+from tests.cli.commands import agentbus, finish, line, running, start
+
+CSV = b"timestamp,value\n1700000000,1\n1700000060,2\n"
+
+
+def zipped(*names, content=CSV):
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        for name in names:
+            archive.writestr(name, content)
+    return file.getvalue()
+
+
+def tarred():
+    file = io.BytesIO()
+    with tarfile.open(fileobj=file, mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("readings.csv"))
+    return file.getvalue()
+
+
+FILES = {
+    "an Excel workbook,": zipped("[Content_Types].xml", "xl/workbook.xml"),
+    "an OpenDocument spreadsheet": zipped("mimetype", content="application/vnd.oasis.opendocument.spreadsheet"),
+    "an Excel workbook or another": bytes.fromhex("d0cf11e0a1b11ae1") + bytes(504),
+    "a ZIP archive": zipped("readings.csv"),
+    "a gzip archive": gzip.compress(CSV),
+    "a bzip2 archive": bz2.compress(CSV),
+    "an xz archive": lzma.compress(CSV),
+    "a tar archive": tarred(),
+}
+
+
+@pytest.mark.parametrize("what", FILES)
+async def test_detect_names_a_workbook_or_an_archive_whatever_its_suffix(tmp_path, what):
+    (tmp_path / "readings.csv").write_bytes(FILES[what])
+    done = await agentbus("detect", "readings.csv", cwd=tmp_path)
+    assert (done.status, done.out) == (1, "")
+    assert f"readings.csv is {what}" in done.err
+
+
+@pytest.mark.parametrize("words", [("detect", "-"), ("call", "agent", "Type", "-")])
+async def test_a_workbook_on_standard_input_is_named(tmp_path, words):
+    (tmp_path / "book").write_bytes(FILES["an Excel workbook,"])
+    with (tmp_path / "book").open("rb") as book:
+        done = await finish(await start("-m", "agentbus", *words, stdin=book))
+    assert "standard input is an Excel workbook" in done.err
+
+
+@pytest.mark.parametrize(
+    ("words", "limit"),
+    [
+        (("call", "agent", "Type", "-"), "256 MiB"),
+        (("load", "agent", "Type", "--data", "/dev/zero"), "256 MiB"),
+        (("detect", "-"), "16,777,216 characters"),
+        (("detect", "/dev/zero"), "16,777,216 characters"),
+    ],
+)
+async def test_endless_input_ends_at_the_limit_that_the_help_states(server, words, limit):
+    link = () if words[0] == "detect" else ("--url", server.url)
+    with open("/dev/zero", "rb") as zeros:
+        done = await finish(await start("-m", "agentbus", *words, *link, stdin=zeros))
+    assert done.status != 0
+    assert f"the limit of {limit}" in done.err
+    assert limit in " ".join((await agentbus(words[0], "--help")).out.split())
+
+
+def test_detect_limits_each_row_and_not_the_stream():
+    header, filler = ["timestamp,value,note\n"], "x" * 100_000
+    rows = 2 * MAX_LINE // len(filler)
+    records = read(chain(header, repeat(f"1700000000,1,{filler}\n")), ["value"], "feed")
+    assert len(list(islice(records, rows))) == rows
+    with pytest.raises(BadInput, match="longer than the limit"):
+        next(read(chain(header, ['1,1,"\n'], repeat(f'{filler}","\n')), ["value"], "feed"))
+
+
+async def test_detect_scores_a_named_pipe_while_it_is_open(tmp_path):
+    os.mkfifo(tmp_path / "feed")
+    with open(tmp_path / "feed", "r+b", buffering=0) as feed:
+        feed.write(CSV)
+        async with running("detect", "feed", cwd=tmp_path) as command:
+            assert await line(command.stdout) == "timestamp,value,score\n"
+            assert (await line(command.stdout)).startswith("1700000000,1,")

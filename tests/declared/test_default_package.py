@@ -1,0 +1,81 @@
+"""Types without ``package=`` cause one warning over NATS, and the project's own pages and examples have none."""
+
+from __future__ import annotations
+
+import re
+from itertools import count
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+
+from agentbus import Agent, Context, Message, Node, on, rpc
+
+ROOT = Path(__file__).resolve().parents[2]
+_numbers = count()
+
+
+def declare(**package):
+    name = f"Placed{next(_numbers)}"
+    body = {"__module__": __name__, "__qualname__": name, "__annotations__": {"number": int}}
+    return type(Message)(name, (Message,), body, **package)
+
+
+def warnings(logs):
+    return [entry["event"] for entry in logs if "package=" in entry["event"] and entry["log_level"] == "warning"]
+
+
+async def publish(url, kind):
+    async with Node(url) as node:
+        await node.publish(kind(number=1))
+        await node.publish(kind(number=2), topic="other")
+
+
+async def store(url, kind):
+    async with Node(url) as node:
+        await node.publish(kind(number=1), durable=True)
+
+
+async def subscribe(url, kind):
+    class Mailer(Agent):
+        @on(kind)
+        async def mail(self, placed: Message, ctx: Context) -> None: ...
+
+    async with Node(url, agents=[Mailer()]):
+        pass
+
+
+async def reply(url, kind):
+    request = declare(package="shop")
+
+    class Desk(Agent):
+        @rpc(request, kind)
+        async def place(self, asked: Message, ctx: Context) -> Message:
+            return kind(number=1)
+
+    async with Node(url, agents=[Desk()]) as node:
+        await node.request(request(), kind, to="desk")
+
+
+@pytest.mark.parametrize("use", [publish, store, subscribe, reply])
+async def test_the_first_use_over_nats_logs_one_warning(nats_server, use):
+    kind = declare()
+    with capture_logs() as logs:
+        await use("memory://shop", kind)
+        await use(nats_server.url, declare(package="test_default_package"))
+        assert warnings(logs) == []
+        await use(nats_server.url, kind)
+        await use(nats_server.url, kind)
+    (warning,) = warnings(logs)
+    assert f"type test_default_package.{kind.__name__} " in warning
+    assert f'class {kind.__name__}(Message, package="test_default_package")' in warning
+
+
+def test_every_page_example_and_generated_project_gives_a_package():
+    declaration = re.compile(r"class \w+\(\s*(?:agentbus\.)?Message\b([^)]*)\)")
+    files = [*ROOT.glob("*.md")]
+    for folder in ("docs", "examples", "agentbus", "bench"):
+        files += [path for path in (ROOT / folder).rglob("*") if path.suffix in (".md", ".py")]
+    found = [(path, each) for path in files for each in declaration.finditer(path.read_text(encoding="utf-8"))]
+    assert ROOT / "agentbus/cli/project/agent.py" in {path for path, _ in found}
+    assert [f"{path.relative_to(ROOT)}: {each[0]}" for path, each in found if "package=" not in each[1]] == []
