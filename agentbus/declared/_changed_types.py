@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.internal import api_implementation
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
@@ -36,6 +37,8 @@ _STORED_AS = {
     _LENGTH: "a string, bytes, a list or a message",
     _FIXED32: "a 32-bit number",
 }
+_KEEPS_UNKNOWN_FIELDS = api_implementation.Type() != "python"
+"""The pure Python protobuf replaces a map's value of the wrong type with zero while it parses."""
 _warned: set[str] = set()
 
 
@@ -51,10 +54,11 @@ def check_when_parsing(kind: Any, *, nested: bool) -> None:
         message = kind()
         size = merge(message, data)
         if nested:
-            # protobuf has no quicker way to find unknown fields at any depth.
-            message.DiscardUnknownFields()
-            if message.ByteSize() == size:
-                return message
+            # Comparing sizes is protobuf's quickest way to find unknown fields at any depth.
+            if _KEEPS_UNKNOWN_FIELDS or message.ByteSize() == size:
+                message.DiscardUnknownFields()
+                if message.ByteSize() == size:
+                    return message
         elif not (unknown := UnknownFieldSet(message)) or not _has_any(kind.DESCRIPTOR, unknown):
             return message
         message.Clear()

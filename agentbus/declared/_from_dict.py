@@ -49,7 +49,7 @@ def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> 
     """
     given = cast("object", kind)
     if not (isinstance(given, type) and issubclass(given, Message) and getattr(given, "DESCRIPTOR", None)):
-        raise DefinitionError(f"from_dict takes a message class first, but it received {reprlib.repr(given)}.")
+        raise DefinitionError(f"from_dict takes a message class first, but it received {reprlib.repr(kind)}.")
     message = kind()
     _Builder(ignore_unknown).fill(message, value, message.DESCRIPTOR.name, 0)
     return message
@@ -96,7 +96,8 @@ class _Builder:
 
     def _fill_field(self, message: Any, field: Any, value: Any, path: str, depth: int) -> None:
         # A declared class returns None for an optional message that is not set, so its own getter is bypassed.
-        target = type(message).__mro__[1].__getattribute__(message, field.name)
+        base: Any = cast("object", message).__class__.__mro__[1]
+        target = base.__getattribute__(message, field.name)
         at = path
         try:
             if entry := map_fields(field):

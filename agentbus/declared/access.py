@@ -77,7 +77,7 @@ def accept_time_strings(kind: Any, shapes: Mapping[str, Shape]) -> None:
 
     def convert_and_initialize(self: Message, /, **values: Any) -> None:
         for name in times:
-            if name in values:
+            if name in values and not isinstance(values[name], datetime):
                 values[name] = _with_timestamps(self, name, values[name])
         initialize(self, **values)
 

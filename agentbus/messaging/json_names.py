@@ -82,7 +82,7 @@ def _field_with_strict_times(field: FieldDescriptor, value: Any, path: str) -> A
     if not entry and isinstance(value, list):
         items = enumerate(cast("list[Any]", value))
         return [with_strict_times(kind, item, f"{path}[{index}]") for index, item in items]
-    return cast("Any", value)
+    return cast("object", value)
 
 
 def parse_with_loose_times(message: Message, body: bytes) -> None:

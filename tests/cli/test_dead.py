@@ -10,11 +10,11 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.declared.numbers import number_of
+from tests.cli.commands import agentbus
 from tests.declared.test_changed_types import declare
+from tests.nats_server import NatsServer
 from tests.security.realms.conftest import world, worlds  # noqa: F401
 from tests.security.realms.world import World
-from tests.cli.commands import agentbus
-from tests.nats_server import NatsServer
 from tests.waiting import until
 
 
@@ -108,7 +108,7 @@ async def test_show_prints_field_names_whenever_a_running_agent_knows_the_type(s
 async def test_an_event_whose_field_changed_its_type_becomes_a_letter(server: NatsServer, realm: str) -> None:
     earlier = declare(customer=str, quantity=str)(customer="ann", quantity="two").SerializeToString()
     async with Node(server.url, realm=realm, agents=[Mailer()]) as node:
-        await node.transport.store(node.subjects.log("letters.Placed"), earlier)
+        await node.transport.store(node.subjects.durable("letters.Placed"), earlier, message_id="earlier")
         await until(lambda: node.agent_statistics("mailer").behaviors["mail"].dead_lettered == 1)
         shown = await agentbus("dead", "show", "1", "--json", "--url", server.url, "--realm", realm)
     (letter,) = shown.objects

@@ -74,7 +74,7 @@ async def test_a_workbook_on_standard_input_is_named(tmp_path, words):
 )
 async def test_endless_input_ends_at_the_limit_that_the_help_states(server, words, limit):
     link = () if words[0] == "detect" else ("--url", server.url)
-    with open("/dev/zero", "rb") as zeros:
+    with open("/dev/zero", "rb") as zeros:  # noqa: ASYNC230
         done = await finish(await start("-m", "agentbus", *words, *link, stdin=zeros))
     assert done.status != 0
     assert f"the limit of {limit}" in done.err
@@ -92,7 +92,7 @@ def test_detect_limits_each_row_and_not_the_stream():
 
 async def test_detect_scores_a_named_pipe_while_it_is_open(tmp_path):
     os.mkfifo(tmp_path / "feed")
-    with open(tmp_path / "feed", "r+b", buffering=0) as feed:
+    with open(tmp_path / "feed", "r+b", buffering=0) as feed:  # noqa: ASYNC230
         feed.write(CSV)
         async with running("detect", "feed", cwd=tmp_path) as command:
             assert await line(command.stdout) == "timestamp,value,score\n"

@@ -16,7 +16,7 @@ from agentbus.cli.exporting import write_protos
 from agentbus.cli.failures import report
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security.keys import read_private
-from agentbus.transports.embedded.lock import private_folder
+from agentbus.transports.embedded.lock import make_private
 from tests.cli.commands import agentbus, environment, finish, start
 from tests.observability.test_terminal import HARMLESS, HOSTILE
 
@@ -61,14 +61,14 @@ def test_an_error_keeps_the_spaces_of_a_name(capsys):
     assert capsys.readouterr().err == "error: ConfigurationError: first line run cd 'a  b\u202fc'\n"
 
 
-@pytest.mark.parametrize(("check", "make"), [(read_private, Path.touch), (private_folder, Path.mkdir)])
+@pytest.mark.parametrize(("check", "make"), [(read_private, Path.touch), (make_private, Path.mkdir)])
 def test_a_suggested_chmod_names_the_path(tmp_path, check, make):
     path = tmp_path / "Ann's files"
     make(path)
     path.chmod(0o755)
     with pytest.raises(AgentBusError) as raised:
         check(path)
-    command = str(raised.value).partition("chmod")[2].rstrip("`")
+    command = str(raised.value).partition("chmod ")[2].rstrip("`")
     assert shlex.split(command)[1:] == [str(path)]
 
 

@@ -10,6 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Message, Node, on, rpc
+from tests.cli.conftest import server  # noqa: F401
 
 ROOT = Path(__file__).resolve().parents[2]
 _numbers = count()
@@ -58,14 +59,14 @@ async def reply(url, kind):
 
 
 @pytest.mark.parametrize("use", [publish, store, subscribe, reply])
-async def test_the_first_use_over_nats_logs_one_warning(nats_server, use):
+async def test_the_first_use_over_nats_logs_one_warning(server, use):  # noqa: F811
     kind = declare()
     with capture_logs() as logs:
         await use("memory://shop", kind)
-        await use(nats_server.url, declare(package="test_default_package"))
+        await use(server.url, declare(package="test_default_package"))
         assert warnings(logs) == []
-        await use(nats_server.url, kind)
-        await use(nats_server.url, kind)
+        await use(server.url, kind)
+        await use(server.url, kind)
     (warning,) = warnings(logs)
     assert f"type test_default_package.{kind.__name__} " in warning
     assert f'class {kind.__name__}(Message, package="test_default_package")' in warning

@@ -362,7 +362,7 @@ def test_what_else_there_is_in_a_class_is_refused():
             class Inner(Message):
                 x: int
 
-    with pytest.raises(DefinitionError, match="cannot inherit from Colours.* declare the fields of Colours in it"):
+    with pytest.raises(DefinitionError, match=r"cannot inherit from Colours.* declare the fields of Colours in it"):
 
         class Wrong(Message, Colours):
             x: int

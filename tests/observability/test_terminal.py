@@ -27,7 +27,7 @@ from agentbus.observability.loggers import get_logger
 from agentbus.observability.tracebacks import traced
 from tests.observability.test_logs import bare_logging
 
-HARMLESS = "Donau\u00addampfer 10.15\u202fAM \u00a0 \U0001f3f4\U000e0067\U000e007f 👩\u200d🔬 \U0001faff \u200fשלום"
+HARMLESS = "Donau\u00addampfer 10.15\u202fAM \u00a0 \U0001f3f4\U000e0067\U000e007f 👩\u200d🔬 \U0001faff \u200f\u05e9"
 HOSTILE = "a\x1b[2J\x9b\x7f\u202eb"
 EVERYTHING = "".join(map(chr, [*range(0xDC00), *range(0xE000, 0x10000), 0x1F600, 0xE007F, 0x10FFFF]))
 
