@@ -7,14 +7,15 @@ import inspect
 import json
 from collections.abc import Callable, Mapping
 from types import SimpleNamespace
-from typing import Any, cast, get_type_hints
+from typing import Annotated, Any, cast, get_type_hints
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, create_model
 from pydantic.errors import PydanticUserError
+from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 
 from ...agents.context import Context
-from ...errors import DefinitionError
+from ...errors import DefinitionError, said
 from ...messaging.messages import clip
 from .protobuf import readable
 
@@ -47,7 +48,7 @@ class Arguments:
     Attributes:
         schema: of the arguments, an object in JSON Schema.
         context: the name of the argument that takes the `Context`; empty for none.
-        defaults: of the arguments that a model may leave out, by name.
+        defaults: the values that Python gives to the arguments that a model leaves out, by name.
 
     Raises:
         DefinitionError: a model can't give such arguments; the text says what to write.
@@ -73,13 +74,15 @@ class Arguments:
                 self.context = parameter.name
                 continue
             field = f"argument_{len(fields)}"
-            words = {"alias": parameter.name}
+            words: dict[str, Any] = {"alias": parameter.name}
             if text := (described or {}).get(parameter.name):
                 words["description"] = text
-            default = ... if parameter.default is inspect.Parameter.empty else parameter.default
-            if default is not ...:
-                self.defaults[parameter.name] = default
-            fields[field] = readable(kind), Field(default, **cast("dict[str, Any]", words))
+            kind, default = readable(kind), parameter.default
+            if isinstance(default, FieldInfo):
+                kind = Annotated[kind, default]
+            elif default is not inspect.Parameter.empty and default is not ...:
+                words["default"] = self.defaults[parameter.name] = default
+            fields[field] = kind, Field(**words)
             self._names[field] = parameter.name
         self._model, self.schema = self._made(fields)
 
@@ -116,7 +119,7 @@ class Arguments:
         return DefinitionError(f"tool {self._where}: {text}")
 
     def read(self, written: str) -> dict[str, Any]:
-        """The arguments that a model wrote, by name. Raises `WrongArguments`."""
+        """The arguments that a model wrote, and the defaults of ``Field``, by name. Raises `WrongArguments`."""
         try:
             given = self._model.model_validate_json(written.strip().encode("utf-8", "replace") or b"{}")
         except ValidationError as error:
@@ -125,7 +128,14 @@ class Arguments:
             if len(found) > MOST:
                 told.append(f"{len(found) - MOST} more mistakes")
             raise WrongArguments(f"Not called: {'; '.join(told)}. {self.usage}") from None
-        return {name: getattr(given, field) for field, name in self._names.items() if field in given.model_fields_set}
+        except Exception as error:  # pydantic passes on what a validator or a default factory raises
+            why = f"{type(error).__name__}: {clip(said(error), 300)}"
+            raise WrongArguments(f"Not called: the arguments could not be checked ({why}). {self.usage}") from None
+        return {
+            name: getattr(given, field)
+            for field, name in self._names.items()
+            if field in given.model_fields_set or name not in self.defaults
+        }
 
     @property
     def usage(self) -> str:
@@ -138,7 +148,7 @@ class Arguments:
         return f"Write one JSON object: {{{', '.join(told)}}}."
 
     def _said(self, error: dict[str, Any]) -> str:
-        where = ".".join(map(str, error["loc"]))
+        where = clip(".".join(map(str, error["loc"])), 200)
         match error["type"]:
             case "json_invalid":
                 return f"the arguments are not JSON ({error['msg'].removeprefix('Invalid JSON: ')})"

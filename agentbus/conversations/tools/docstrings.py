@@ -1,35 +1,32 @@
-"""What a docstring says of a function and of its arguments. Pure."""
+"""Splits a docstring in Google, NumPy or Sphinx style into the descriptions of a function and its arguments. Pure."""
 
 from __future__ import annotations
 
 import re
 from inspect import cleandoc
+from textwrap import dedent
 
-_ARGUMENT = re.compile(r"\*{0,2}(\w+)(?:\s*\([^)]*\))?\s*:\s*(.*)")
-"""``name: text``, or ``name (type): text``."""
+_TITLES = "(?:Args|Arguments|Parameters|Params|Keyword Args|Keyword Arguments|Other Parameters)"
+_INDENTED = r"(?:\n(?:[ \t].*)?$)*"
+"""All following lines that are indented or empty."""
+_GOOGLE = re.compile(rf"^{_TITLES}:[ \t]*$({_INDENTED})\n?", re.MULTILINE)
+_GOOGLE_ENTRY = re.compile(rf"^\*{{0,2}}(\w+)(?:[ \t]*\(.*?\))?[ \t]*:(.*{_INDENTED})", re.MULTILINE)
+_NUMPY = re.compile(rf"^{_TITLES}[ \t]*\n-{{3,}}[ \t]*$((?:\n(?!.+\n-{{3,}}).*)*)\n?", re.MULTILINE)
+_NUMPY_ENTRY = re.compile(rf"^(\w+(?:,[ \t]*\w+)*)[ \t]*(?::.*)?$({_INDENTED})", re.MULTILINE)
+_SPHINX = re.compile(
+    rf"^:(?:param|parameter|arg|argument|key|keyword) (?:[^:\n]* )?(\w+):(.*{_INDENTED})\n?", re.MULTILINE
+)
+_SPHINX_TYPE = re.compile(rf"^:type \w+:.*{_INDENTED}\n?", re.MULTILINE)
 
 
 def read_docstring(text: str) -> tuple[str, dict[str, str]]:
-    """The description, and that of each argument in the section ``Args:``, which the first is without."""
-    told: list[str] = []
-    arguments: dict[str, str] = {}
-    inside, indent, name = False, 0, ""
-    for line in cleandoc(text).splitlines():
-        depth = len(line) - len(line.lstrip())
-        if line.strip() and depth == 0:
-            inside, indent, name = line.strip() in ("Args:", "Arguments:"), 0, ""
-            if inside:
-                continue
-        if not inside:
-            told.append(line)
-            continue
-        if not line.strip():
-            continue
-        indent = indent or depth
-        begins = _ARGUMENT.fullmatch(line.strip()) if depth == indent else None
-        if begins is not None:
-            name = begins[1]
-            arguments[name] = begins[2]
-        elif name:  # a description goes on in further lines
-            arguments[name] = f"{arguments[name]} {line.strip()}".strip()
-    return "\n".join(told).strip(), arguments
+    """The description without the sections about arguments, and the description of each argument by name."""
+    text = cleandoc(text)
+    entries: list[tuple[str, str]] = _SPHINX.findall(text)
+    for section, entry in ((_GOOGLE, _GOOGLE_ENTRY), (_NUMPY, _NUMPY_ENTRY)):
+        for body in section.findall(text):
+            entries += entry.findall(dedent(body))
+    for pattern in (_GOOGLE, _NUMPY, _SPHINX, _SPHINX_TYPE):
+        text = pattern.sub("", text)
+    arguments = {name.strip(): " ".join(words.split()) for names, words in entries for name in names.split(",")}
+    return text.strip(), arguments

@@ -42,15 +42,17 @@ def tool(
     """Marks a method that language models may call: those of its own agent, by ``tools=[self.name]``, and those of
     other agents, which find it on the bus. It stays a method.
 
-    Its docstring tells the model what it does, and what its arguments are, in a section ``Args:``. The model gives all
-    arguments except for one of the type `Context`. The method returns text, or anything that JSON can say: numbers,
-    dataclasses, messages. A method that is not async runs in a thread. Nothing can interrupt it there: it goes on when
-    its time is over. Up to 64 calls by other agents run at once.
+    Its docstring tells the model what it does, and what its arguments are, in Google, NumPy or Sphinx style. The model
+    gives all arguments except for one of the type `Context`. The limits and defaults of pydantic's ``Field`` apply to
+    calls by models. The method returns text, or anything that JSON can say: numbers, dataclasses, messages. A method
+    that is not async runs in a thread. Nothing can interrupt it there: it goes on when its time is over. Up to 64 calls
+    by other agents run at once.
 
     Args:
         function: the method, where the decorator is written without brackets.
         tags: words by which other agents find the tool, beside those of its name and description.
-        timeout_s: the longest time of a call, seconds. The time in which people are asked does not count.
+        timeout_s: the longest time of a call, seconds. The time in which people are asked does not count, also if
+            another agent that the tool has called asks them.
         approval: a name such as ``"spending"``, or `two_of` several: each call by a model waits until a person who may
             approve that has agreed. The node must host `agentbus.security.approvals.Approvals`. Calls by your own code
             do not wait.
