@@ -135,11 +135,15 @@ class _Parts(Generic[R]):
         if taken >= flow.next:
             self._call_of(flow).took(flow)
         try:
-            return flow, parse_reply(self._kind, self._name, kind, payload)
+            part = parse_reply(self._kind, self._name, kind, payload)
         except SchemaMismatch:
             if kind != LARGE_TYPE:
                 raise
             return flow, _Large(flow, payload)
+        on_wait = self._calls[0].on_wait
+        if on_wait is not None and isinstance(name := getattr(part, "waits_for", None), str):
+            on_wait(self._call_of(flow), name, True)
+        return flow, part
 
     async def _taken(self) -> tuple[Flow | None, R | AgentBusError | None]:
         """The same, as soon as something has come, and whole."""

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders, SchemaMismatch
+from ._notes import ON_WAIT, resume
 from .deadlines import Bucket, DeadlineQueue
-from .messages import FAILURE_TYPE, as_error
+from .messages import FAILURE_TYPE, Signs, as_error
 
 if TYPE_CHECKING:
     from .port import Port
@@ -40,9 +41,11 @@ class Responder:
         parts: how many parts it has made of the answer.
         seen: whether the peers' view has had it in this life.
         over: whether it has answered, or never will.
+        turn: the durable turn that it has made of the request, if any.
+        resumed: the task that reads the rest of that turn's answer from its journal, once this agent is lost.
     """
 
-    __slots__ = ("begun_s", "epoch", "heard_s", "over", "parts", "seen", "source", "waited", "where")
+    __slots__ = ("begun_s", "epoch", "heard_s", "over", "parts", "resumed", "seen", "source", "turn", "waited", "where")
 
     def __init__(self, source: str, epoch: int, where: str, now: float) -> None:
         self.source = source
@@ -53,6 +56,8 @@ class Responder:
         self.parts = 0
         self.seen = self.waited = False
         self.over = False
+        self.turn: Signs.Turn | None = None
+        self.resumed: asyncio.Task[None] | None = None
 
 
 class Call:
@@ -73,6 +78,7 @@ class Call:
         arriving: whether a large answer is being fetched: it may come from others than the agent.
         in_parts: whether its reader takes the answer part by part, and fetches the large ones.
         signer: the key that has signed the newest answer; empty without identities.
+        on_wait: see `ON_WAIT`.
     """
 
     # Defaults of the class: most requests are answered before any of these is set.
@@ -104,6 +110,7 @@ class Call:
         self.of = of
         self.port = port
         self.ends_s = ends_s
+        self.on_wait = ON_WAIT.get()
 
     # -- its time --------------------------------------------------------------------------------------------------
 
@@ -142,7 +149,12 @@ class Call:
             self.wait_until(self.until_s)
             self.until_s = 0.0
         else:
-            self.fail(DeadlineExceeded(f"{self.what}: {self._late()}"))
+            self.fail(DeadlineExceeded(f"{self.what}: {self._late()}{self.turn_hint()}"))
+
+    def turn_hint(self) -> str:
+        """What a timeout error adds if the request has become a durable turn."""
+        turn = next((each.turn for each in (self.responders or {}).values() if each.turn is not None), None)
+        return "" if turn is None else f". The durable turn goes on: read it with follow({turn.id!r}, ...)"
 
     def _late(self) -> str:
         responder = next(iter((self.responders or {}).values()), None)
@@ -160,7 +172,9 @@ class Call:
         """The answer has come: bytes of type `kind`."""
         if not self.future.done():
             if kind == FAILURE_TYPE:
-                self.future.set_exception(as_error(payload))
+                error, responders = as_error(payload), (self.responders or {}).values()
+                if not any(each.source == source and resume(self, each, error) for each in responders):
+                    self.future.set_exception(error)
             else:
                 self.future.set_result((kind, payload))
 
@@ -198,10 +212,19 @@ class Call:
             late_s = PROGRESS_S if progress else 0.0  # the next part may come just after a sign
             self.until_s = min(self.ends_s, now + self.timeout_s + late_s)
 
+    def noted(self, responder: Responder, note: Signs.Note) -> None:
+        """An agent has sent a note about the request."""
+        if note.HasField("turn") and responder.resumed is None:
+            responder.turn = note.turn if note.turn.id else None
+        elif note.HasField("waits_for") and self.on_wait is not None:
+            self.on_wait(self, note.waits_for, False)
+
     def lost(self, responder: Responder, why: str) -> None:
         """That agent will not answer any more."""
         responder.over = True
-        self.fail(DeadlineExceeded(f"{self.what}: {why}"))
+        error = DeadlineExceeded(f"{self.what}: {why}")
+        if not resume(self, responder, error):
+            self.fail(error)
 
     def fail(self, error: AgentBusError) -> None:
         """No answer will come."""

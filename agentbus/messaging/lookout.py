@@ -82,6 +82,10 @@ class Lookout:
             where = self.where(signs.node, frame.epoch)
             strangers += self._signed(frame, where, signs.waiting, repeat(0), begun=False)
             strangers += self._signed(frame, where, signs.begun, signs.parts or repeat(0), begun=True)
+            for note in signs.notes:
+                call = self._calls.get(note.request)
+                if call is not None and call.of in ("", frame.source):
+                    call.noted(self.meet(call, frame.source, frame.epoch, where, self._loop.time()), note)
         return strangers
 
     def _signed(self, frame: Frame, where: str, numbers: Iterable[int], parts: Iterable[int], *, begun: bool) -> int:

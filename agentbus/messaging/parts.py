@@ -17,6 +17,7 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
+from ._notes import resume
 from .call import Call, Responder
 from .messages import FAILURE_TYPE, Credit, LastPart, as_error
 from .port import PATIENT, TIMED, Port
@@ -155,7 +156,7 @@ class PartsCall(Call):
 
     def part(self, kind: str, responder: Responder, payload: bytes, number: int) -> None:
         assert isinstance(responder, Flow)
-        if responder.over:
+        if responder.over or responder.resumed:
             return
         if number == responder.got + 1:
             responder.got = number
@@ -183,7 +184,8 @@ class PartsCall(Call):
         if flow.over:
             return
         if kind == FAILURE_TYPE:
-            self._over(flow, as_error(payload))
+            if not resume(self, flow, error := as_error(payload)):
+                self._over(flow, error)
             return
         self.reading.put((flow, kind, payload))
         self._over(flow, None)
@@ -207,7 +209,15 @@ class PartsCall(Call):
     def _missing(self, flow: Flow, count: int) -> None:
         missing = f"part {count} is" if count == flow.got + 1 else f"parts {flow.got + 1} to {count} are"
         text = f"{self.what}: {missing} missing: a connection was lost meanwhile: ask again"
-        self._give_up(flow, DeadlineExceeded(text))
+        self._interrupted(flow, DeadlineExceeded(text))
+
+    def _interrupted(self, flow: Flow, error: AgentBusError) -> None:
+        if not resume(self, flow, error):
+            self._give_up(flow, error)
+
+    def end_resumed(self, flow: Flow, error: AgentBusError | None) -> None:
+        """An answer that was continued from its journal has ended."""
+        self._over(flow, error)
 
     def _give_up(self, flow: Flow, error: AgentBusError) -> None:
         """One agent's answer can't be had whole: ends its work."""
@@ -238,7 +248,7 @@ class PartsCall(Call):
 
     def lost(self, responder: Responder, why: str) -> None:
         assert isinstance(responder, Flow)
-        self._give_up(responder, DeadlineExceeded(f"{self.what}: {why}"))
+        self._interrupted(responder, DeadlineExceeded(f"{self.what}: {why}"))
 
     def lost_part(self, flow: Flow, error: AgentBusError) -> None:
         """A part has come that can't be had whole: its answer ends there."""
@@ -276,7 +286,7 @@ class PartsCall(Call):
                 self.wait_until(min(following))
 
     def _late(self, why: str) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
-        self.fail(DeadlineExceeded(f"{self.what}: {why}"))
+        self.fail(DeadlineExceeded(f"{self.what}: {why}{self.turn_hint()}"))
 
     def _end_if_all_over(self) -> None:
         if all(responder.over for responder in (self.responders or {}).values()):

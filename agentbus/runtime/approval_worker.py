@@ -17,7 +17,8 @@ from ..agents.views import AgentView
 from ..approvals import Question, Settle, asks_for
 from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
-from ..messaging.messages import full_name, sender_of
+from ..messaging._notes import send_note
+from ..messaging.messages import Signs, full_name, sender_of
 from .mailbox import part
 from .request_worker import RequestWorker
 from .worker import answer
@@ -102,6 +103,7 @@ class ApprovedWorker(RequestWorker):
                 raise Busy(f"{self._name}: nobody here can be asked for approval {question.approval!r}")
             self._held.add(held)
             self._note("approval asked", held, ())
+            send_note(self.port, inbound, 0, Signs.Note(waits_for=question.approval))
             held.withdraw = desk.ask_approval(question, self._settler(held))
         except AgentBusError as error:
             self._held.discard(held)
@@ -152,6 +154,7 @@ class ApprovedWorker(RequestWorker):
             self._held.discard(held)
             self._note("approved" if error is None else "not approved", held, error)
             if error is None:
+                send_note(self.port, held.inbound, 0, Signs.Note(waits_for=""))
                 self.take_in(held.inbound)
             else:
                 self._refuse(held.inbound, error)

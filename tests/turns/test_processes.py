@@ -58,6 +58,39 @@ async def test_another_process_continues_after_a_kill(server: NatsServer, tmp_pa
     assert done.read_text().splitlines() == ["boat: reserve", "boat: pay", "boat: pay", "boat: send"]
 
 
+async def test_a_caller_that_stays_reads_on_after_a_kill(server: NatsServer, tmp_path: Path) -> None:
+    done = tmp_path / "done"
+    async with (
+        Node(server.url, name="buyer") as buyer,
+        selling(server.url, done) as process,
+        buyer.stream(Clerk.sell, Ask(text="boat"), to="clerk") as answer,
+    ):
+        got = [(await anext(answer)).text for _ in range(4)]
+        process.kill()
+        async with selling(server.url, done):
+            got += [part.text async for part in answer]
+    assert got == whole("buyer", "boat")
+
+
+async def test_a_member_of_a_realm_reads_on_after_a_stop(tmp_path: Path) -> None:
+    world = World(tmp_path)
+    world.start()
+    try:
+        async with (
+            world.enroller(),
+            Node(identity=world.identity("one", names=("clerk",)), agents=[Clerk(Books())], drain_s=0.01) as one,
+            world.node("buyer", {}, names=()) as buyer,
+            buyer.stream(Clerk.sell, Ask(text="boat"), to="clerk") as answer,
+        ):
+            got = [(await anext(answer)).text]
+            await one.stop()
+            async with world.node("two", {"clerk": Clerk(Books())}, names=("clerk",)):
+                got += [part.text async for part in answer]
+        assert got == whole("buyer", "boat")
+    finally:
+        world.stop()
+
+
 async def test_members_of_a_realm_share_turns(tmp_path: Path) -> None:
     world = World(tmp_path)
     world.start()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping
+from contextlib import ExitStack
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
-from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -15,6 +15,7 @@ from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ...messaging.messages import full_name
 from ...storage.turns.context import TurnContext
+from ._waiting import report_to, waiting
 from .codec import ToolApproval
 from .results import whole_text_of
 
@@ -72,7 +73,9 @@ async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> A
     asked: asyncio.Queue[str | None] = asyncio.Queue()
 
     async def run() -> list[str]:
-        TURN.set(Turn(session, asked.put_nowait))
+        turn = Turn(session, asked.put_nowait)
+        TURN.set(turn)
+        report_to(turn.tell)
         return await asyncio.gather(*calls)
 
     work = asyncio.create_task(run(), name="tools of a turn", context=copy_context())
@@ -102,12 +105,13 @@ async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], 
     turn = TURN.get() or Turn("", str)
     question = _question(approval.name, tool, _shown(ctx.origin, arguments), ctx)
     desk = desk_for(approval, tool, ctx)
-    tell = partial(turn.tell, approval.name)
-    if isinstance(desk, KeepingDesk) and (turn.session or _lasts(ctx)):
-        call = (ctx.me, tool, approval.name, turn.session or ctx.message_id, question.payload)
-        await desk.keep_asking(question, repr(call), tell)
-    else:
-        await _ask(desk, question, tell)
+    wait = waiting(approval.name, ctx)
+    with ExitStack() as stack:
+        if isinstance(desk, KeepingDesk) and (turn.session or _lasts(ctx)):
+            call = (ctx.me, tool, approval.name, turn.session or ctx.message_id, question.payload)
+            await desk.keep_asking(question, repr(call), lambda: stack.enter_context(wait))
+        else:
+            await _ask(desk, question, lambda: stack.enter_context(wait))
 
 
 def desk_for(approval: Approval, tool: str, ctx: Context) -> ApprovalDesk:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
@@ -16,6 +16,7 @@ from ...messaging.messages import clip
 from ...runtime.computing import Workplace
 from ...runtime.worker import let_go
 from ..chat import Offer
+from ._waiting import Clock
 from .approving import wait_for
 from .arguments import WrongArguments
 from .marked import Marked, described, marked
@@ -74,9 +75,9 @@ class FunctionTool:
         if told.arguments.context:
             given[told.arguments.context] = ctx
         begin = partial(self.function, **given)
-        work = _awaited(begin) if _is_async(self.function) else _in_thread(begin, ctx)
+        work = begin if _is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
-            return text_of(await _within(told.timeout_s, work, ctx, told.offer.name))
+            return text_of(await within(told.timeout_s, work, ctx, told.offer.name))
         except TimeoutUp:
             text = f"{told.offer.name} gave no result within {told.timeout_s:g} s. It may have done its work in part."
             return Failed(text)
@@ -109,23 +110,26 @@ def _is_async(function: Callable[..., Any]) -> bool:
     return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function))
 
 
-async def _awaited(begin: Callable[[], Any]) -> Any:
-    return await begin()
-
-
 async def _in_thread(begin: Callable[[], Any], ctx: Context) -> Any:
     """Runs it outside the event loop, in a place of its own: one that hangs takes none from others."""
     place = Workplace(ctx.me, asyncio.get_running_loop())
     return await place.work(begin, (), process=False, takes_s=0.0, limit=1, deadline_s=None)
 
 
-async def _within(limit_s: float, work: Any, ctx: Context, name: str) -> Any:
-    """What `work` returns or raises. It is cancelled when its time is over, or this task is cancelled. Raises
-    `TimeoutUp`."""
-    task: asyncio.Task[Any] = asyncio.create_task(work, name=f"{ctx.me}: tool {name}")
+async def within(limit_s: float, work: Callable[[], Coroutine[Any, Any, Any]], ctx: Context, name: str) -> Any:
+    """What `work` returns or raises. It is cancelled when its time is over, or this task is cancelled. The time in
+    which a person is being asked does not count. Raises `TimeoutUp`."""
+    clock = Clock(limit_s)
+
+    async def watched() -> Any:
+        clock.watch(ctx)
+        return await work()
+
+    task = asyncio.create_task(watched(), name=f"{ctx.me}: tool {name}")
     try:
-        await asyncio.wait({task}, timeout=limit_s)
+        await asyncio.wait({task, clock.expired}, return_when=asyncio.FIRST_COMPLETED)
     finally:
+        clock.close()
         late = not task.done()
         if late:
             task.cancel()

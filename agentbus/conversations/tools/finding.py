@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from weakref import WeakKeyDictionary
 
 from ...agents.context import Context
@@ -13,7 +14,8 @@ from ...messaging.messages import clip, full_name
 from ...transports.transport import Transport
 from ..chat import Offer
 from .approving import TURN, Turn
-from .codec import CallTool, FindTools, FoundTools, ToolResult, decode
+from .calling import TimeoutUp, within
+from .codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode
 from .results import Failed, cut
 
 NEW_S = 0.05
@@ -47,22 +49,25 @@ class AgentTool:
 
     async def call(self, arguments: str, ctx: Context) -> str:
         """See `Tool.call`. Another agent is asked if the first one is gone, but not if it had begun."""
+        turn, limit_s = TURN.get() or Turn("", str), self.timeout_s + WAY_S
+        call = CallTool(name=self.name, arguments=arguments.encode("utf-8", "replace").decode(), session=turn.session)
         for agent in ctx.rng.sample(self.agents, len(self.agents)):
-            turn, text = TURN.get() or Turn("", str), ""
-            written = arguments.encode("utf-8", "replace").decode()
-            call = CallTool(name=self.name, arguments=written, session=turn.session)
             try:
-                async with ctx.stream(call, ToolResult, to=agent, timeout_s=self.timeout_s + WAY_S) as parts:
-                    async for part in parts:
-                        text = part.text
-                        if part.waits_for:
-                            turn.tell(clip(part.waits_for, 200))
-                return cut(text)
+                return await within(limit_s, partial(_result, call, agent, ctx), ctx, self.name)
+            except TimeoutUp:
+                return Failed(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.")
             except (NoResponders, SchemaMismatch):  # it is not there, or has no such tool any more
                 continue
             except AgentBusError as error:
                 return Failed(f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}")
         return Failed(f"{self.name} is not there any more: no agent that has it is running.")
+
+
+async def _result(call: CallTool, agent: str, ctx: Context) -> str:
+    # The request's own deadline must leave time for people, also for those whom the tool reaches through other agents.
+    async with ctx.stream(call, ToolResult, to=agent, timeout_s=LONGEST_S + WAY_S) as parts:
+        texts = [part.text async for part in parts]
+    return cut(texts[-1] if texts else "")
 
 
 @dataclass(frozen=True, slots=True)

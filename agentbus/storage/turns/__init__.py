@@ -6,14 +6,15 @@ again.
 
 * `step_in_pieces`: a step whose result comes bit by bit
 * `lasting_id`: an id for a request that is answered once, whichever process makes it
-* `TurnLost`, `TurnNotFound`: their errors
+* `sub_turn`: the same for a request that is cancelled with the turn that has made it
+* `TurnInterrupted`, `TurnLost`, `TurnNotFound`: their errors
 
 `Node.follow`, `Node.cancel` and `Context.step` do the rest.
 """
 
 from __future__ import annotations
 
-from .context import lasting_id, step_in_pieces
-from .model import TurnLost, TurnNotFound
+from .context import lasting_id, step_in_pieces, sub_turn
+from .model import TurnInterrupted, TurnLost, TurnNotFound
 
-__all__ = ["TurnLost", "TurnNotFound", "lasting_id", "step_in_pieces"]
+__all__ = ["TurnInterrupted", "TurnLost", "TurnNotFound", "lasting_id", "step_in_pieces", "sub_turn"]

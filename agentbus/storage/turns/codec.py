@@ -11,14 +11,16 @@ from google.protobuf.message import DecodeError, Message
 from ...errors import AgentBusError, CheckpointInvalid, revive
 from ...messaging.messages import full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
-from ...wire.v1.turns_pb2 import CancelTurn, StepOutcome, TurnAsked, TurnCancelled, TurnRecord
-from .machine import Begun, Done, Ended, Entry, Part, Step, Taken
+from ...wire.v1.turns_pb2 import CancelTurn, JoinTurn, StepOutcome, TurnAsked, TurnCancelled, TurnJoined, TurnRecord
+from .machine import Begun, Done, Ended, Entry, Part, Step, SubTurn, Taken
 
 __all__ = [
     "HEAD",
     "CancelTurn",
+    "JoinTurn",
     "TurnAsked",
     "TurnCancelled",
+    "TurnJoined",
     "decode",
     "decode_outcome",
     "encode",
@@ -44,6 +46,9 @@ def encode(entry: Entry) -> bytes:
         case Done():
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.outcome = entry.outcome
+        case SubTurn():  # older releases refuse a new kind of entry, and ignore a new field
+            wire.done.step.CopyFrom(_step(entry.step))
+            wire.done.sub_turn = entry.id
         case Ended():
             wire.ended.SetInParent()
             if entry.failure is not None:
@@ -121,6 +126,8 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
             return Part(wire.part)
         case "begun":
             return Begun(Step(wire.begun.name, wire.begun.number))
+        case "done" if wire.done.sub_turn:
+            return SubTurn(Step(wire.done.step.name, wire.done.step.number), wire.done.sub_turn)
         case "done":
             return Done(Step(wire.done.step.name, wire.done.step.number), wire.done.outcome)
         case "ended":

@@ -12,7 +12,7 @@ from ...agents.context import Context
 from ...errors import AgentBusError, PayloadTooLarge
 from .codec import TurnAsked, decode_outcome, encode_outcome
 from .journal import Journal
-from .machine import Begun, Course, Done, Step
+from .machine import Begun, Course, Done, Step, SubTurn
 
 T = TypeVar("T")
 
@@ -57,6 +57,24 @@ def lasting_id(ctx: Context, name: str) -> str:
 
 
 @contextmanager
+def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
+    """Like `lasting_id`, for work that is useless without this turn: ``with sub_turn(ctx, "translate") as id: ...``.
+
+    Send the request and read its whole answer in the block. If this turn ends before the block has finished, because it
+    is cancelled, fails or stops reading, the other agent's turn is cancelled. It is not cancelled when this turn only
+    moves to another process.
+
+    Args:
+        ctx: of the handler.
+        name: of the request; as for `Context.step`.
+    """
+    if isinstance(ctx, TurnContext):
+        yield from ctx.sub_turn(name)
+    else:
+        yield ""
+
+
+@contextmanager
 def _doing(step: Step) -> Generator[None, None, None]:
     before = _within.set(f"{step.name} {step.number}/")
     try:
@@ -98,7 +116,18 @@ class TurnContext(Context):
 
     def lasting_id(self, name: str) -> str:
         """See `lasting_id`."""
+        return self._id_of(self._course.make(_within.get() + name)[0])
+
+    def sub_turn(self, name: str) -> Generator[str, None, None]:
+        """See `sub_turn`."""
         step, _ = self._course.make(_within.get() + name)
+        turn = self._id_of(step)
+        self._journal.add(SubTurn(step, turn))
+        self._course.sub_turns.add(turn)
+        yield turn
+        self._course.sub_turns.discard(turn)
+
+    def _id_of(self, step: Step) -> str:
         # The turn's own id may be used again for another turn, when this one is forgotten. The event's is not.
         return f"{super().message_id} {step.name} {step.number}"
 

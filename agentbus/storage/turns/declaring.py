@@ -10,13 +10,16 @@ from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
 
+from ...agents.agent import Agent
 from ...agents.behaviors import rpc
 from ...agents.context import Context
 from ...agents.marks import Answer, Rpc, add
 from ...agents.specs import AT_ONCE, Backoff, OnSpec, RpcSpec
-from ...errors import DefinitionError, SchemaMismatch, Unauthorized
-from .codec import FORMAT, CancelTurn, TurnAsked, TurnCancelled
-from .following import Parts
+from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
+from ...messaging._notes import send_note
+from ...messaging.messages import Signs, full_name
+from .codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
+from .following import BEGUN_S, Parts
 from .model import SILENT_S
 from .running import run
 from .shelf import BUCKET, Shelf
@@ -45,8 +48,13 @@ class DurableRpc(Rpc[Q, R]):
         async def ask(_: object, message: Q, ctx: Context) -> AsyncIterator[R]:
             turn = durable(message) if callable(durable) else ctx.message_id
             async with await _asked(ctx, spec.name, message, reply, turn) as parts:
-                while (part := await parts.next()) is not None:
-                    yield part
+                try:
+                    while (part := await parts.next()) is not None:
+                        yield part
+                except AgentBusError:
+                    if parts.ended:
+                        _announce(ctx, Signs.Turn())
+                    raise
 
         super().__init__(ask, replace(spec, concurrency=READERS), request, reply)
         self._turns = _turns(function, spec)
@@ -54,6 +62,7 @@ class DurableRpc(Rpc[Q, R]):
     def __set_name__(self, owner: type, name: str) -> None:
         setattr(owner, self._turns.__name__, self._turns)
         setattr(owner, _cancel_turn.__name__, _cancel_turn)
+        setattr(owner, _join_turn.__name__, _join_turn)
 
     def around(self, function: Any) -> NoReturn:
         raise DefinitionError(f"{self.__name__}: write @rpc(..., durable=True) above the other decorators")
@@ -71,6 +80,27 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
         sender_key=ctx.sender_key,
         sender_epoch=ctx.sender_epoch,
     )
+    # The caller learns the id first. Whenever this process dies, the caller can find out what became of the request.
+    _announce(ctx, Signs.Turn(id=turn, behavior=behavior, type=full_name(reply)))
+    begun = False
+    try:
+        await _begin(ctx, shelf, turn)
+        begun = True
+        await ctx.publish(asked, topic=f"{ctx.me}.{behavior}", durable=True)
+    except AgentBusError as error:
+        perhaps_stored = begun and isinstance(error, StorageFailed) and not isinstance(error, StorageFull)
+        if not perhaps_stored:
+            _announce(ctx, Signs.Turn())
+        raise
+    return Parts(await shelf.bucket(), turn, reply, agent=ctx.me)
+
+
+def _announce(ctx: Context, turn: Signs.Turn) -> None:
+    """Tells the caller which journal has the answer. An empty `turn` means that the error which follows is final."""
+    send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(turn=turn))  # pyright: ignore[reportPrivateUsage]
+
+
+async def _begin(ctx: Context, shelf: Shelf, turn: str) -> None:
     journal = await shelf.journal(ctx.me, turn)
     try:
         await journal.begin()
@@ -79,8 +109,6 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
             f"node {ctx.node!r} may not keep turns of the agent {ctx.me!r}: let agents write the keys below their own "
             f"names, by `agentbus realm change DIR --bucket {BUCKET}`"
         ) from error
-    await ctx.publish(asked, topic=f"{ctx.me}.{behavior}", durable=True)
-    return Parts(await shelf.bucket(), turn, reply, agent=ctx.me)
 
 
 def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
@@ -122,3 +150,16 @@ async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancel
     journal = await ctx._port().bus.shared(Shelf).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
     await journal.cancel()
     return TurnCancelled()
+
+
+@rpc(JoinTurn, TurnJoined, concurrency=AT_ONCE)
+async def _join_turn(agent: Agent, asked: JoinTurn, ctx: Context) -> TurnJoined:
+    spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == asked.behavior), None)
+    if spec is None or spec.join is None:
+        raise SchemaMismatch(f"agent {ctx.me!r} has no behavior {asked.behavior!r} with join=")
+    bucket = await ctx._port().bus.shared(Shelf).bucket()  # pyright: ignore[reportPrivateUsage]
+    found: list[Message] = []
+    async with Parts(bucket, asked.id, spec.reply, agent=ctx.me, begun_s=BEGUN_S) as parts:
+        while (part := await parts.next()) is not None:
+            found.append(part)
+    return TurnJoined(answer=spec.join(found).SerializeToString())

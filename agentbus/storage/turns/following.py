@@ -38,6 +38,10 @@ class Parts(Generic[R]):
         agent: the agent that does it; by default whichever does.
         after: how many parts are left out.
         begun_s: seconds in which it must have been asked for; None for no limit.
+
+    Attributes:
+        values: how many values of the journal were read. The first one only records that the turn was asked for.
+        ended: whether the turn's end was read.
     """
 
     def __init__(
@@ -56,7 +60,8 @@ class Parts(Generic[R]):
         self._skip = after
         self._begun_s = begun_s
         self._changes = bucket.watch(f"{key_of(agent, turn)}.*")
-        self._number = 0
+        self.values = 0
+        self.ended = False
         self._entries: deque[Entry] = deque()
 
     async def __aenter__(self) -> Self:
@@ -73,29 +78,36 @@ class Parts(Generic[R]):
             TurnNotFound: it has not begun, or its journal was removed.
             AgentBusError: the turn has ended with this error.
         """
+        entry = await self.entry()
+        if isinstance(entry, Ended):
+            if entry.failure is not None:
+                raise entry.failure
+            return None
+        try:
+            return self._kind.FromString(entry.payload)
+        except DecodeError as error:
+            raise SchemaMismatch(f"a part of the turn is no {full_name(self._kind)}: {error}") from None
+
+    async def entry(self) -> Part | Ended:
+        """Like `next`, but returns the part without parsing it, and the turn's end instead of raising its error."""
         while True:
             while not self._entries:
                 self._take(await self._value())
             entry = self._entries[0]
             if isinstance(entry, Ended):  # which stays
-                if entry.failure is not None:
-                    raise entry.failure
-                return None
+                self.ended = True
+                return entry
             self._entries.popleft()
             if not isinstance(entry, Part):
                 continue
-            if self._skip:
-                self._skip -= 1
-                continue
-            try:
-                return self._kind.FromString(entry.payload)
-            except DecodeError as error:
-                raise SchemaMismatch(f"a part of the turn is no {full_name(self._kind)}: {error}") from None
+            if not self._skip:
+                return entry
+            self._skip -= 1
 
     async def _value(self) -> Value:
-        if self._number > 1 or self._begun_s is None:  # the first value only says that it was asked for
+        if self.values > 1 or self._begun_s is None:  # the first value only says that it was asked for
             return await anext(self._changes)
-        value = await self._changes.next(timeout_s=self._begun_s + (SILENT_S if self._number else 0.0))
+        value = await self._changes.next(timeout_s=self._begun_s + (SILENT_S if self.values else 0.0))
         if value is None:
             raise missing(self._turn)
         return value
@@ -106,9 +118,9 @@ class Parts(Generic[R]):
             self._agent = agent
         if agent != self._agent:  # which has got the same request
             return
-        if value.deleted or int(place.rpartition(".")[2]) != self._number:
+        if value.deleted or int(place.rpartition(".")[2]) != self.values:
             raise missing(self._turn)
-        self._number += 1
+        self.values += 1
         self._entries.extend(decode(value.value, f"turn {self._turn}"))
 
 

@@ -68,6 +68,10 @@ class Journal:
         with suppress(Conflict):  # it was before: a network may bring a request twice
             await self._store.create(f"{self._key}.0", HEAD, ttl_s=KEEP_S)
 
+    async def exists(self) -> bool:
+        """Whether the turn was asked for, and its journal has not been removed."""
+        return bool(await self._store.revision(f"{self._key}.0"))
+
     async def take(self, taken: Taken, *, first: bool) -> Course | None:
         """Goes on with the turn, in place of all other processes. None: there is nothing to go on with, as it has
         ended, or another event has begun it.

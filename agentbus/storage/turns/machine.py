@@ -52,13 +52,21 @@ class Done:
 
 
 @dataclass(frozen=True, slots=True)
+class SubTurn:
+    """The handler is about to ask for a turn of another agent, which must not outlive this turn."""
+
+    step: Step
+    id: str
+
+
+@dataclass(frozen=True, slots=True)
 class Ended:
     """The turn has ended; without an error, all parts were given."""
 
     failure: Exception | None = None
 
 
-Entry: TypeAlias = Taken | Part | Begun | Done | Ended
+Entry: TypeAlias = Taken | Part | Begun | Done | SubTurn | Ended
 
 
 class Course:
@@ -67,11 +75,13 @@ class Course:
     Attributes:
         event: the id of the event that has begun it; empty before.
         ended: its end, if it has ended.
+        sub_turns: the ids of the turns that it has asked for, and that may still be running.
     """
 
     def __init__(self) -> None:
         self.event = ""
         self.ended: Ended | None = None
+        self.sub_turns: set[str] = set()
         self._left = 0  # parts of the journal that the handler has not come to again
         self._begun: dict[Step, int] = {}  # with the number of parts before
         self._done: dict[Step, bytes] = {}
@@ -88,6 +98,8 @@ class Course:
                 self._left = self._begun.setdefault(entry.step, self._left)
             case Done():
                 self._done[entry.step] = entry.outcome
+            case SubTurn():
+                self.sub_turns.add(entry.id)
             case Ended():
                 self.ended = self.ended or entry
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...errors import AgentBusError, Conflict, HandlerFailed
+from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed
 
 SILENT_S = 10.0
 """Seconds without a sign of its process after which another one goes on with a turn."""
@@ -19,6 +19,25 @@ class TurnNotFound(AgentBusError):
 
     retryable = True
     code = 404
+
+
+class TurnInterrupted(DeadlineExceeded):
+    """The process that served a durable turn is gone, and no other process has continued the turn within 60 s. The turn
+    has not failed. It goes on when a node hosts its agent again.
+
+    Remedy:
+        Do not send the request again, because the work would be done twice. Read the answer later with `Node.follow`,
+        or end the turn with `Node.cancel`.
+
+    Attributes:
+        turn: the turn's id.
+    """
+
+    retryable = False
+
+    def __init__(self, text: str = "", *, turn: str = "") -> None:
+        super().__init__(text)
+        self.turn = turn
 
 
 def cancelled() -> HandlerFailed:

@@ -10,15 +10,20 @@ from typing import Any, cast
 from google.protobuf.message import Message
 
 from ...agents.context import Context
+from ...errors import AgentBusError
 from ...messaging.messages import full_name
 from ...runtime.durable_worker import Superseded
 from ...runtime.worker import failure_of
+from ._cancelling import cancel
 from .codec import TurnAsked
 from .context import TurnContext
 from .journal import Journal
 from .machine import Course, Ended, Part, Taken
-from .model import TurnLost, died
+from .model import TurnLost, TurnNotFound, died
 from .shelf import Shelf
+
+ARRIVAL_S = 1.0
+"""Seconds within which a request that was sent has become a turn."""
 
 Speak = Callable[[Context], AsyncIterator[Message]]
 """The handler, with its agent and the request."""
@@ -42,6 +47,8 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
     journal = await shelf.journal(ctx.me, asked.id)
     course = await journal.take(Taken(ctx.message_id, ctx.node), first=delivery.attempt == 1)
     if course is None:
+        if delivery.attempt > 1 and (course := await journal.read()).ended is not None:
+            await _cancel_sub_turns(ctx, course)  # its process may have died before it could do that
         return None
     error: Exception | None = None
     try:
@@ -60,8 +67,24 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
         if (await journal.read()).ended is None:
             raise Superseded(str(raised)) from None
         error = None  # it was cancelled
+    await _cancel_sub_turns(ctx, course)
     await shelf.ended(journal)
     return error
+
+
+async def _cancel_sub_turns(ctx: Context, course: Course) -> None:
+    """Cancels what a turn that has ended has left running at other agents."""
+    for turn in sorted(course.sub_turns):
+        try:
+            try:
+                await cancel(ctx, ctx._port(), turn)  # pyright: ignore[reportPrivateUsage]
+            except TurnNotFound:  # the request may still be on its way
+                await asyncio.sleep(ARRIVAL_S)
+                await cancel(ctx, ctx._port(), turn)  # pyright: ignore[reportPrivateUsage]
+        except TurnNotFound:
+            continue
+        except AgentBusError as error:
+            ctx.log.warning("a sub-turn could not be cancelled, and runs to its end", turn=turn, error=str(error))
 
 
 async def _handle(

@@ -102,16 +102,36 @@ class LastPart(_message.Message):
     def __init__(self, parts: _Optional[int] = ...) -> None: ...
 
 class Signs(_message.Message):
-    __slots__ = ("node", "waiting", "begun", "parts")
+    __slots__ = ("node", "waiting", "begun", "parts", "notes")
+    class Note(_message.Message):
+        __slots__ = ("request", "turn", "waits_for")
+        REQUEST_FIELD_NUMBER: _ClassVar[int]
+        TURN_FIELD_NUMBER: _ClassVar[int]
+        WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+        request: int
+        turn: Signs.Turn
+        waits_for: str
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ...) -> None: ...
+    class Turn(_message.Message):
+        __slots__ = ("id", "behavior", "type")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
+        TYPE_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        behavior: str
+        type: str
+        def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
     NODE_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
     BEGUN_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
+    NOTES_FIELD_NUMBER: _ClassVar[int]
     node: str
     waiting: _containers.RepeatedScalarFieldContainer[int]
     begun: _containers.RepeatedScalarFieldContainer[int]
     parts: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[str] = ..., waiting: _Optional[_Iterable[int]] = ..., begun: _Optional[_Iterable[int]] = ..., parts: _Optional[_Iterable[int]] = ...) -> None: ...
+    notes: _containers.RepeatedCompositeFieldContainer[Signs.Note]
+    def __init__(self, node: _Optional[str] = ..., waiting: _Optional[_Iterable[int]] = ..., begun: _Optional[_Iterable[int]] = ..., parts: _Optional[_Iterable[int]] = ..., notes: _Optional[_Iterable[_Union[Signs.Note, _Mapping]]] = ...) -> None: ...
 
 class Left(_message.Message):
     __slots__ = ("agent", "request")

@@ -52,12 +52,14 @@ class TurnRecord(_message.Message):
         number: int
         def __init__(self, name: _Optional[str] = ..., number: _Optional[int] = ...) -> None: ...
     class Done(_message.Message):
-        __slots__ = ("step", "outcome")
+        __slots__ = ("step", "outcome", "sub_turn")
         STEP_FIELD_NUMBER: _ClassVar[int]
         OUTCOME_FIELD_NUMBER: _ClassVar[int]
+        SUB_TURN_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         outcome: bytes
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., outcome: _Optional[bytes] = ...) -> None: ...
+        sub_turn: str
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., outcome: _Optional[bytes] = ..., sub_turn: _Optional[str] = ...) -> None: ...
     class Ended(_message.Message):
         __slots__ = ("failure",)
         FAILURE_FIELD_NUMBER: _ClassVar[int]
@@ -97,3 +99,17 @@ class CancelTurn(_message.Message):
 class TurnCancelled(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class JoinTurn(_message.Message):
+    __slots__ = ("id", "behavior")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    behavior: str
+    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ...) -> None: ...
+
+class TurnJoined(_message.Message):
+    __slots__ = ("answer",)
+    ANSWER_FIELD_NUMBER: _ClassVar[int]
+    answer: bytes
+    def __init__(self, answer: _Optional[bytes] = ...) -> None: ...

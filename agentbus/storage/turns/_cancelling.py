@@ -1,0 +1,28 @@
+"""Cancels a turn by its id, through the agent that owns its journal."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ...agents.loops import in_loop
+from ...agents.verbs import Speaker
+from ...messaging.port import Port
+from .codec import CancelTurn, TurnCancelled
+from .journal import key_of
+from .model import missing
+from .shelf import Shelf
+
+
+async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
+    """See `Node.cancel`."""
+    found = await in_loop(port, partial(_agent_of, port, turn))
+    await speaker.request(CancelTurn(id=turn), TurnCancelled, to=found)
+
+
+async def _agent_of(port: Port, turn: str) -> str:
+    """The agent that does a turn. Raises `TurnNotFound`."""
+    bucket = await port.bus.shared(Shelf).bucket()
+    keys = await bucket.keys(f"{key_of('*', turn)}.0")
+    if not keys:
+        raise missing(turn)
+    return keys[0].partition(".")[0]

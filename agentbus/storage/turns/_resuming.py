@@ -1,0 +1,148 @@
+"""Finishes a call from the journal of its durable turn, after the process that served the call was lost.
+
+The caller reads the journal itself, from the first part that it has not received. A silent journal proves nothing,
+because a step may take days. So the caller pings the agent during silence: a process that hosts the agent either runs
+the turn or takes it over. The call fails only after `CONTINUE_S` with neither a new part nor an answered ping.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from google.protobuf.message import Message
+
+from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
+from ...messaging.call import Call, Responder
+from ...messaging.messages import Pace
+from ...messaging.parts import Flow, PartsCall
+from ...messaging.port import Port
+from .codec import JoinTurn, TurnJoined
+from .following import Parts
+from .machine import Ended, Part
+from .model import TurnInterrupted
+from .shelf import TIMEOUT_S, Shelf
+
+CONTINUE_S = 60.0
+"""Seconds that a caller waits for another process to continue its turn."""
+PING_S = 5.0
+"""Seconds of silence in the journal before each ping."""
+ANSWER_S = 2.0
+"""Seconds that the agent has to answer a ping."""
+RETRY_S = 1.0
+"""Seconds between two attempts while the broker or the agent cannot be reached."""
+
+
+async def read_on(call: Call, responder: Responder, lost: AgentBusError) -> None:
+    """Delivers the rest of the answer to a call. `lost` is the error that would have ended the call."""
+    assert call.port is not None
+    assert responder.turn is not None
+    kind = responder.turn.type
+    reader = _Reader(call.port, responder.source, responder.turn.id, lost)
+    try:
+        if isinstance(call, PartsCall) and isinstance(responder, Flow):
+            reader.parts, put = responder.got, call.reading.put
+            call.end_resumed(responder, await reader.read(lambda payload: put((responder, kind, payload))))
+            return
+        call.until_s = call.ends_s  # a deadline that the caller has not set does not run during the takeover
+        outcome = await reader.read(None) or await reader.join(responder.turn.behavior)
+        if isinstance(outcome, bytes):
+            call.answer(kind, responder.source, outcome)
+        else:
+            call.fail(outcome)
+    finally:  # the first process may be alive, and still be sending parts
+        call.port.bus.lookout.leave(call, responder)
+
+
+class _Reader:
+    """Reads one journal through outages of the broker.
+
+    Attributes:
+        parts: how many parts the caller has received.
+    """
+
+    def __init__(self, port: Port, agent: str, turn: str, lost: AgentBusError) -> None:
+        self._port = port
+        self._agent = agent
+        self._turn = turn
+        self._lost = lost
+        self._now = port.bus.loop.time
+        self._alive_s = self._now()
+        self.parts = 0
+
+    async def read(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
+        """Reads to the turn's end, and passes each new part to `deliver`. Returns the answer's error, if it has one."""
+        while True:
+            try:
+                return await self._follow(deliver)
+            except AgentBusError as error:
+                if not await self._may_retry(error):
+                    return self._interrupted(f"its journal cannot be read ({error})")
+
+    async def join(self, behavior: str) -> bytes | AgentBusError:
+        """The whole answer of a turn that has ended. Only the agent has the function that joins the parts."""
+        port, asked = self._port, JoinTurn(id=self._turn, behavior=behavior)
+        while True:
+            try:
+                joined = await port.request(port.route_to(asked, TurnJoined, self._agent, 0), asked, TIMEOUT_S, "")
+            except AgentBusError as error:
+                if not await self._may_retry(error):
+                    return self._interrupted(f"its parts could not be joined ({error})")
+            else:
+                assert isinstance(joined, TurnJoined)
+                return joined.answer
+
+    async def _follow(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
+        bucket = await self._port.bus.shared(Shelf).bucket()
+        async with Parts(bucket, self._turn, Message, agent=self._agent, after=self.parts) as journal:
+            while True:
+                left_s = self._alive_s + CONTINUE_S - self._now()
+                entry = await _next(journal, min(PING_S, max(RETRY_S, left_s)))
+                if entry is not None:
+                    self._alive_s = self._now()
+                if isinstance(entry, Ended):
+                    assert entry.failure is None or isinstance(entry.failure, AgentBusError)
+                    return entry.failure
+                if entry is not None:
+                    if deliver is not None:
+                        self.parts += 1
+                        deliver(entry.payload)
+                elif not journal.values and not await self._is_stored():
+                    return self._lost  # nothing was done, so the request may be sent again
+                elif journal.values > 1 and await self._is_hosted():  # else the request may never have been queued
+                    self._alive_s = self._now()
+                elif self._now() - self._alive_s >= CONTINUE_S:
+                    return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
+
+    async def _is_stored(self) -> bool:
+        return await (await self._port.bus.shared(Shelf).journal(self._agent, self._turn)).exists()
+
+    async def _is_hosted(self) -> bool:
+        with suppress(AgentBusError):
+            await self._port.request(self._port.route_to(Pace(), Pace, self._agent, 0), Pace(), ANSWER_S, "")
+            return True
+        return False
+
+    async def _may_retry(self, error: AgentBusError) -> bool:
+        passing = isinstance(error, StorageFailed | NotConnected | NoResponders | DeadlineExceeded | Busy)
+        if not passing or self._now() - self._alive_s >= CONTINUE_S:
+            return False
+        await asyncio.sleep(RETRY_S)
+        return True
+
+    def _interrupted(self, why: str) -> TurnInterrupted:
+        return TurnInterrupted(
+            f"the durable turn {self._turn!r} of agent {self._agent!r} was interrupted, and {why}. Do not send the "
+            f"request again; read the answer later with follow({self._turn!r}, ..., after={self.parts})",
+            turn=self._turn,
+        )
+
+
+async def _next(journal: Parts[Message], timeout_s: float) -> Part | Ended | None:
+    """The next entry, or None if none comes in time."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await journal.entry()
+    except TimeoutError:
+        return None
