@@ -1,11 +1,12 @@
 """Agents that talk: a language model answers, calls tools, and remembers what was said.
 
-* `Model`: any OpenAI-compatible server, or a function; `talk` is a turn
+* `Model`: any OpenAI-compatible server, or a function; `talk` streams a turn, and `ask` returns its whole answer
 * `Budget`: what its calls may cost; `declare` lets one pay for messages; `BudgetWarning` comes at 80 %
 * `tool`: marks a method that models may call; `two_of`: an approval that it needs of two people
 * `session`, `Session`: what was said, kept in the realm's storage; usually by ``ctx.session(name)``
 * `wanted`: the tools of other agents; usually by ``ctx.tools(text)``
-* `Ask`, `Part`: a question to an agent that talks, and the parts of its answer
+* `Ask`, `Attachment`, `Part`: a question to an agent that talks, its images, and the parts of its answer
+* `AnswerInvalid`: the error of `ask` when the model does not write the type that was asked for
 
 Needs the extra ``models``: ``pip install 'agentbus-network[models]'``.
 """
@@ -22,13 +23,16 @@ except ModuleNotFoundError:
 
 from .budgets import Budget, BudgetWarning, declare
 from .chat import Call, Said, Usage
-from .codec import Ask, Part
+from .codec import Ask, Attachment, Part
 from .declaring import Model
+from .failures import AnswerInvalid
 from .sessions import Overflow, Session, SessionFull, SessionLost, delete_session, list_sessions, session
 from .tools import tool, wanted
 
 __all__ = [
+    "AnswerInvalid",
     "Ask",
+    "Attachment",
     "Budget",
     "BudgetWarning",
     "Call",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, TypeAlias
 
 Role: TypeAlias = Literal["system", "user", "assistant", "tool"]
@@ -25,6 +25,21 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
+class Image:
+    """An attachment of a user's message.
+
+    Attributes:
+        media_type: ``image/png``, for example.
+        cid: the address of the session's own copy.
+        data: the image itself, while it is on its way to a model. Sessions do not store this field.
+    """
+
+    media_type: str
+    cid: str = ""
+    data: bytes = field(default=b"", compare=False, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Said:
     """One message of a conversation.
 
@@ -33,12 +48,20 @@ class Said:
         text: the words.
         calls: the tools that an assistant wants to be called.
         call_id: for a tool: the call that it answers.
+        images: the attachments of a user's message.
+        extra: the fields of an assistant's answer that agentbus does not know, such as signatures, in JSON.
+        counted: for an assistant, the size of the request that it answers: bytes, and tokens as the server counted.
+        withheld: whether a server has refused this message. It stays in the session, but is not sent again.
     """
 
     role: Role
     text: str
     calls: tuple[Call, ...] = ()
     call_id: str = ""
+    images: tuple[Image, ...] = field(default=(), repr=False)
+    extra: str = field(default="", compare=False, repr=False)
+    counted: tuple[int, int] = field(default=(0, 0), compare=False, repr=False)
+    withheld: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +87,40 @@ class Offer:
     schema: Mapping[str, Any]
 
 
-Heard: TypeAlias = str | Call | Usage
-"""A piece of a model's answer: some text, a whole tool call, or what it cost."""
+@dataclass(frozen=True, slots=True)
+class Extra:
+    """The fields of an answer that agentbus does not know, in the form of `Said.extra`."""
+
+    fields: str
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The model has written `size` more bytes of reasoning or of tool arguments, which cost tokens but are not text."""
+
+    size: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """What a caller chooses for one request.
+
+    Attributes:
+        settings: more fields of the request.
+        schema: the JSON Schema of the answer; None for free text.
+        timeout_s: the longest wait for the next chunk; 0 for the model's own limit.
+    """
+
+    settings: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    schema: Mapping[str, Any] | None = None
+    timeout_s: float = 0.0
+
+
+DEFAULTS = Options()
+"""The options of a caller that chooses nothing."""
+
+Heard: TypeAlias = str | Call | Usage | Extra | Progress
+"""A piece of a model's answer."""
 
 
 class Provider(Protocol):

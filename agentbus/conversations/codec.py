@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from ..wire.v1.conversations_pb2 import Ask, Part
+from ..wire.v1.conversations_pb2 import Ask, Attachment, Part
 
-__all__ = ["Ask", "Part"]
+__all__ = ["Ask", "Attachment", "Part"]

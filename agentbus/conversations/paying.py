@@ -8,13 +8,13 @@ from dataclasses import dataclass
 
 from ..agents.context import Context
 from ..errors import ModelRefused, ModelUnavailable
+from ._sizes import AROUND, Scale, bytes_of, request_size
 from .budgets import Budget, Price, reserve
-from .chat import Heard, Offer, Provider, Said, Usage
+from .chat import Call, Heard, Offer, Progress, Provider, Said, Usage
+from .models._dialect import LONGEST
 
-LONGEST = 16_384
-"""Tokens that an answer is taken to have at most, if the model sets no limit."""
-AROUND = 16
-"""Tokens that a server may add around each message and tool."""
+TOKEN_BYTES = 3
+"""Bytes of a token in the estimate for a stopped answer. English has about four, so the estimate is rather high."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,22 +44,64 @@ class Paying:
     ) -> AsyncGenerator[Heard | None, None]:
         """See `Provider`. Raises `BudgetExceeded`, before the model is asked."""
         longest = min(filter(None, (longest, self.longest)), default=0)
-        most = Usage(_tokens(said, offers), longest or LONGEST)
+        most = Usage(request_size(said, offers), longest or LONGEST)
         paid = reserve(self.ctx, self.budget, most=most, price=self.price, session=self.session, turn=self.turn)
-        async with paid as spending, aclosing(self.model.chat(said, offers, longest)) as pieces:
-            answered = 0
+        async with paid as spending:
+            meter = _Meter(most, Scale.of(said))
             try:
-                async for piece in pieces:
-                    if isinstance(piece, Usage):
-                        spending.used(piece)
-                    elif piece is not None:
-                        answered += len((piece if isinstance(piece, str) else piece.name + piece.arguments).encode())
-                    yield piece
-            except (ModelRefused, ModelUnavailable):
-                spending.used(Usage(0, 0))
+                async with aclosing(
+                    self.model.chat(said, offers, most.answered if spending.metered else longest)
+                ) as it:
+                    async for piece in it:
+                        meter.count(piece)
+                        yield piece
+            except (ModelRefused, ModelUnavailable) as error:
+                was_read = meter.chunks or isinstance(error.__cause__, TimeoutError)
+                meter.usage = meter.usage or (meter.estimate() if was_read else Usage(0, 0))
                 raise
-            if spending.usage is None:  # the server does not count
-                spending.used(Usage(most.asked, answered + AROUND))
+            except BaseException as error:
+                if not isinstance(error, Exception):  # the reader has stopped the answer
+                    meter.usage = meter.usage or meter.estimate()
+                raise
+            finally:
+                spending.used(meter.usage or meter.bound())
+
+
+class _Meter:
+    """Counts what a model streams, for the case that its server reports no usage."""
+
+    def __init__(self, most: Usage, scale: Scale) -> None:
+        self.usage: Usage | None = None
+        self.chunks = 0
+        self._most = most
+        self._scale = scale
+        self._text = self._unseen = self._calls = 0
+
+    def count(self, piece: Heard | None) -> None:
+        if isinstance(piece, Usage):
+            self.usage = piece
+        elif isinstance(piece, Call):
+            self._calls += bytes_of(piece.name + piece.arguments)
+        elif isinstance(piece, str):
+            self.chunks += 1
+            self._text += bytes_of(piece)
+        elif isinstance(piece, Progress):
+            self.chunks += 1
+            self._unseen += piece.size
+
+    @property
+    def _streamed(self) -> int:
+        return self._text + max(self._unseen, self._calls)  # a server's progress includes its calls
+
+    def bound(self) -> Usage:
+        """A token for each byte."""
+        return Usage(self._most.asked, self._streamed + AROUND)
+
+    def estimate(self) -> Usage:
+        """About what was used so far."""
+        size = self._most.asked
+        asked = min(size, max(size // TOKEN_BYTES, self._scale.tokens_of(size)))
+        return Usage(asked, max(self.chunks, self._streamed // TOKEN_BYTES) + AROUND)
 
 
 class OwnMoney(Context):
@@ -74,10 +116,3 @@ class OwnMoney(Context):
 
     def _remaining_s(self) -> float | None:
         return self._turn.deadline_s
-
-
-def _tokens(said: Sequence[Said], offers: Sequence[Offer]) -> int:
-    """No token has less than a byte."""
-    texts = [each.text + "".join(call.name + call.arguments for call in each.calls) for each in said]
-    texts += [f"{offer.name}{offer.description}{offer.schema}" for offer in offers]
-    return sum(len(text.encode()) + AROUND for text in texts)

@@ -2,30 +2,38 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 from collections.abc import AsyncGenerator, Iterable, Sequence
-from contextlib import aclosing
-from functools import partial
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
 from hashlib import sha256
 
-from ..errors import ModelFailed
+from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
-from .chat import Call, Provider, Said, Usage
-from .codec import Part
-from .sessions import Session
-from .steps import Memory, answered, called
+from ._fitting import Fitting, Window
+from ._repair import NO_ANSWER
+from ._sizes import shared
+from ._summaries import SUMMARIZE, summary
+from .chat import Call, Extra, Heard, Provider, Said, Usage
+from .codec import Attachment, Part
+from .failures import own_errors
+from .sessions import Session, SessionFull
+from .sessions.joining import NO_RESULT
+from .steps import Memory, answered, called, goes_on, step_room
 from .tools import Toolbox, toolbox
 from .tools.approving import lasting, together
 from .tools.turn import Given
 
+__all__ = ["ROUNDS", "SUMMARIZE", "Models", "Turn", "talk"]
+
 ROUNDS = 32
 """How often in a row a model may call tools before it must have answered."""
-SUMMARIZE = (
-    "Summarize the conversation so far in a few sentences, for yourself: what the user wants, what was found out and"
-    " decided, and what is open."
-)
+CLOSING_S = 3.0
+"""Seconds that an interrupted turn has to store its last messages."""
 
 
-async def talk(
+def talk(
     model: Provider,
     session: Session,
     text: str,
@@ -34,81 +42,221 @@ async def talk(
     *,
     kept: bool = False,
 ) -> AsyncGenerator[Part, None]:
-    """Answers a text in a session, part by part. Each message is in the session before the next step begins; what tools
-    return stays their result, whatever it says. In a durable turn, another process goes on after the last step. If the
-    process dies to which the model was just answering, the model is asked again, and its new answer follows in a new
-    paragraph.
+    """Answers a text in a session, part by part: see `Turn`."""
+    return Turn(Models(model, model, kept=kept), session).talk(text, tools, instructions)
 
-    Args:
-        model: answers.
-        session: what was said before, and where the new messages go.
-        text: what the user says.
-        tools: what the model may call in this turn.
-        instructions: what the model is told before all else; not kept in the session.
-        kept: whether another node keeps the model's answers for a process that continues a durable turn.
 
-    Raises:
-        ModelFailed: the model has not answered, or calls tools without end.
-        SessionFull, SessionLost, StorageFailed: see `Session.add`.
+@dataclass(frozen=True, slots=True)
+class Models:
+    """The model of a turn.
+
+    Attributes:
+        answering: the model, with the options of the call.
+        summarizing: the same model without those options.
+        window: its context.
+        kept: whether another node keeps its answers for a process that continues a durable turn.
     """
 
-    async def summarize(said: Sequence[Said]) -> str:
-        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]  # it may not come to this one again
-        return await session.ctx.step(f"summarize {digest}", _summary, model, said)
+    answering: Provider
+    summarizing: Provider
+    window: Window = field(default_factory=Window)
+    kept: bool = False
 
-    session.summarize = summarize
-    box = await toolbox(session.ctx, tools)
-    before = [Said("system", instructions)] if instructions else []
-    memory = await Memory.begin(session)
-    await memory.add(Said("user", text))
-    taken = 0
-    for _ in range(ROUNDS):
-        words: list[str] = []
-        calls: list[Call] = []
-        said = [*before, *session.said]
-        async with aclosing(answered(session.ctx, model, said, box.offers, kept=kept)) as pieces:
+
+@dataclass(slots=True)
+class _Round:
+    """One answer of the model as far as it has come, and the results of its calls by their position."""
+
+    words: list[str] = field(default_factory=list[str])
+    calls: list[Call] = field(default_factory=list[Call])
+    extra: str = ""
+    usage: Usage = field(default_factory=lambda: Usage(0, 0))
+    results: dict[int, str] = field(default_factory=dict[int, str])
+
+    def take(self, piece: Heard | None) -> None:
+        if piece is None:
+            self.words, self.calls, self.extra = [], [], ""
+        elif isinstance(piece, str):
+            self.words.append(piece)
+        elif isinstance(piece, Call):
+            self.calls.append(piece)
+        elif isinstance(piece, Extra):
+            self.extra = piece.fields
+        elif isinstance(piece, Usage):
+            self.usage = piece
+
+    def message(self, size: int) -> Said:
+        """The whole answer to a request of `size` bytes."""
+        text = "".join(self.words)
+        if not (self.calls or text.strip()):
+            return NO_ANSWER
+        return Said("assistant", text, tuple(self.calls), extra=self.extra, counted=(size, max(self.usage.asked, 0)))
+
+
+class Turn:
+    """One question and all that follows it.
+
+    Each message is in the session before the next step begins; what tools return stays their result, whatever it says.
+    In a durable turn, another process goes on after the last step. If the process dies to which the model was just
+    answering, the model is asked again, and its new answer follows in a new paragraph.
+
+    Attributes:
+        answer: the text of the model's last message, when the turn has ended.
+    """
+
+    def __init__(self, models: Models, session: Session) -> None:
+        self.answer = ""
+        self._models = models
+        self._session = session
+        self._ctx = session.ctx
+        self._answering: _Round | None = None
+        self._calling: _Round | None = None
+        self._rounds = 0  # that the model has completed
+        self._answered = False
+
+    def talk(
+        self, text: str, tools: Iterable[Given] = (), instructions: str = "", attachments: Sequence[Attachment] = ()
+    ) -> AsyncGenerator[Part, None]:
+        """The parts of the answer. If the reader abandons them, they are closed when the session is left.
+
+        Raises:
+            ModelFailed: the model has not answered, or calls tools without end.
+            SessionFull, SessionLost, StorageFailed: see `Session.add`.
+        """
+        parts = self._talk(text, tools, [Said("system", instructions)] if instructions else [], attachments)
+        self._session.close_later(parts)
+        return parts
+
+    async def _talk(
+        self, text: str, tools: Iterable[Given], instructions: Sequence[Said], attachments: Sequence[Attachment]
+    ) -> AsyncGenerator[Part, None]:
+        self._session.summarize = self._summarize
+        box = await toolbox(self._ctx, tools)
+        memory = await Memory.begin(self._session)
+        with own_errors():
+            question = Said("user", text, images=await self._session.attachments.add(attachments))
+        memory.hold(question)
+        taken = 0
+        try:
+            while self._rounds < ROUNDS:
+                current = _Round()
+                async with aclosing(self._ask(current, memory, instructions, box)) as parts:
+                    async for part in parts:
+                        yield part
+                taken += current.usage.asked + current.usage.answered
+                if not current.calls:
+                    self.answer = "".join(current.words)
+                    yield Part(tokens=taken)
+                    return
+                async with aclosing(self._call(current, memory, box)) as parts:
+                    async for part in parts:
+                        yield part
+            raise ModelFailed(
+                f"the model has called tools {ROUNDS} times in a row and not answered: look at what they return"
+            )
+        except BaseException as error:
+            with suppress(AgentBusError, TimeoutError):  # the next turn repairs what cannot be stored here
+                await self._close(memory, question, error)
+            raise
+
+    async def _ask(
+        self, current: _Round, memory: Memory, instructions: Sequence[Said], box: Toolbox
+    ) -> AsyncGenerator[Part, None]:
+        """Streams the model's next message, and stores it."""
+        self._answering, models, session = current, self._models, self._session
+        model = Fitting(models.answering, session, memory, models.window)
+        room = session.room(memory.coming)
+        answer = answered(
+            self._ctx, model, instructions, box.offers, kept=models.kept, room=room, too_long=self._too_long(room)
+        )
+        async with aclosing(answer) as pieces:
             async for piece in pieces:
+                current.take(piece)
                 if piece is None:
-                    words.clear()
-                    calls.clear()
                     yield Part(text="\n\n")
                 elif isinstance(piece, str):
-                    words.append(piece)
+                    await memory.accept()
                     yield Part(text=piece)
-                elif isinstance(piece, Usage):
-                    taken += piece.asked + piece.answered
-                else:
-                    calls.append(piece)
-        await memory.add(Said("assistant", "".join(words), tuple(calls)))
-        if not calls:
-            yield Part(tokens=taken)
-            return
-        for call in calls:
-            yield Part(tool=call.name)
+        self._answering, self._answered = None, not current.calls
+        self._rounds += 1
+        await memory.add(current.message(model.size))
+
+    def _too_long(self, room: int) -> AgentBusError:
+        kind = SessionFull if self._session.overflow == "refuse" else AnswerCutOff
+        return kind(
+            f"the answer was cut off at {room} bytes, the room that session {self._session.name!r} has for it. Ask for"
+            " a shorter answer, or raise the session's limit"
+        )
+
+    async def _call(self, current: _Round, memory: Memory, box: Toolbox) -> AsyncGenerator[Part, None]:
+        """Calls the tools of a round at the same time, and stores their results."""
+        self._calling = current
+
+        async def call(number: int) -> str:
+            current.results[number] = await called(self._ctx, box, current.calls[number])
+            return current.results[number]
+
+        async def work() -> AsyncGenerator[str | list[str], None]:
+            calls = [call(number) for number in range(len(current.calls))]
+            async with aclosing(together(lasting(self._session.name, self._ctx), calls)) as pieces:
+                async for piece in pieces:
+                    yield piece if isinstance(piece, str) else await self._fitting(current, piece)
+
+        for each in current.calls:
+            yield Part(tool=each.name)
         results: Sequence[str] = ()
-        work = partial(_called, session, box, calls)
-        async with aclosing(step_in_pieces(session.ctx, "call tools", work, again="")) as pieces:
+        async with aclosing(step_in_pieces(self._ctx, "call tools", work, again="")) as pieces:
             async for piece in pieces:
                 if not isinstance(piece, str):
                     results = piece
                 elif piece:  # else another process has begun with these calls, and has died
                     yield Part(waits_for=piece)
-        told = [Said("tool", result, call_id=call.id) for call, result in zip(calls, results, strict=True)]
-        await memory.add(*told)
-    raise ModelFailed(f"the model has called tools {ROUNDS} times in a row and not answered: look at what they return")
+        self._calling = None
+        await memory.add(*_results(current.calls, results))
+
+    async def _fitting(self, current: _Round, results: Sequence[str]) -> list[str]:
+        """The results of a round, which share the room of the session, and of a journal's step."""
+        empty = _results(current.calls, [""] * len(results))
+        room = self._session.room(empty)
+        journal = await step_room(self._ctx)
+        fitting = shared(results, room)
+        while len(json.dumps(fitting)) > journal and room > 0:
+            room = room * 3 // 4
+            fitting = shared(results, room)
+        return fitting
+
+    async def _summarize(self, said: Sequence[Said]) -> str:
+        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]  # it may not come to this one again
+        return await self._ctx.step(f"summarize {digest}", summary, self._models.summarizing, said, self._models.window)
+
+    async def _close(self, memory: Memory, question: Said, error: BaseException) -> None:
+        """Leaves a history after a failure or a stop from which the conversation can go on."""
+        words = self._answering.words if self._answering and not isinstance(error, AnswerFiltered) else []
+        text = "".join(words)
+        last = Said("assistant", text) if text.strip() else NO_ANSWER
+        failed = isinstance(error, ModelFailed | SessionFull)
+        if failed and not self._answered and (self._rounds or last is not NO_ANSWER):
+            await memory.add(last)
+            return
+        async with asyncio.timeout(CLOSING_S):
+            if not failed and await goes_on(self._ctx):
+                return
+            if self._answered:
+                await memory.close()
+            elif self._rounds or last is not NO_ANSWER:
+                await memory.close(*await self._finished_results(), last)
+            else:
+                await memory.withdraw()
+                await self._session.attachments.remove(question.images)
+
+    async def _finished_results(self) -> list[Said]:
+        """The results of a round of calls that was interrupted."""
+        current = self._calling
+        if current is None:
+            return []
+        texts = [current.results.get(number, NO_RESULT) for number in range(len(current.calls))]
+        return _results(current.calls, await self._fitting(current, texts))
 
 
-async def _summary(model: Provider, said: Sequence[Said]) -> str:
-    words = list[str]()
-    async with aclosing(model.chat([*said, Said("user", SUMMARIZE)], ())) as pieces:
-        async for piece in pieces:
-            if piece is None:
-                words.clear()
-            elif isinstance(piece, str):
-                words.append(piece)
-    return "".join(words)
-
-
-def _called(session: Session, box: Toolbox, calls: Sequence[Call]) -> AsyncGenerator[str | list[str], None]:
-    """Calls tools at the same time: see `together`."""
-    return together(lasting(session.name, session.ctx), [called(session.ctx, box, call) for call in calls])
+def _results(calls: Sequence[Call], texts: Sequence[str]) -> list[Said]:
+    return [Said("tool", text, call_id=call.id) for call, text in zip(calls, texts, strict=True)]

@@ -26,7 +26,7 @@ from typing import Any, TypeAlias, cast
 
 from ...errors import ConfigurationError, DefinitionError
 from ...given import shown
-from ..chat import Call, Heard, Offer, Said, Usage
+from ..chat import DEFAULTS, Call, Heard, Offer, Options, Said, Usage
 from .form import Form, call_of, messages_of, tools_of
 
 Function: TypeAlias = Callable[[list[Form], list[Form]], Any]
@@ -44,7 +44,9 @@ class Calling:
         check(function)
         self._function = function
 
-    async def chat(self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0) -> AsyncGenerator[Heard, None]:
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, _options: Options = DEFAULTS
+    ) -> AsyncGenerator[Heard, None]:
         """The function's answer. Raises what the function raises, and `ConfigurationError` for what is no answer."""
         calls = 0
         async with aclosing(results(self._function, messages_of(said), tools_of(offers))) as pieces:

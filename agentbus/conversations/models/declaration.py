@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
-from ...errors import ConfigurationError, DefinitionError
+from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
 from ...given import shown
 from ...limits import Bucket, Rate
-from ..chat import Heard, Offer, Said
+from ..chat import DEFAULTS, Heard, Offer, Options, Progress, Said
+from ._settings import check_client, check_settings, check_timeout, check_tokens
 from .calling import Calling, Function, check, name_of
 from .characters import Characters
-from .openai import OpenAIModel, check_url
+from .openai import TIMEOUT_S, OpenAIModel, check_url
 from .recording import Answering, Recorder
 from .replaying import Replay
 
@@ -31,6 +34,12 @@ class Model:
         rate: how many requests to send; others wait for their turn. By default as many as there are.
         record: a file to which each question and answer is added. Delete it to begin anew.
         replay: a recorded file to answer from, without a server or a key.
+        settings: more fields of each request, such as ``{"temperature": 0}``. They are sent as they are.
+        timeout_s: the longest wait for the next chunk of an answer. The default is 600 for a server, and no limit for
+            a function.
+        context: the tokens that the model takes, question and answer together. By default the size is learned from
+            the server's first overflow error.
+        client: an ``AsyncOpenAI`` or ``AsyncAzureOpenAI`` client to use instead of `url` and `key`. You close it.
 
     Raises:
         DefinitionError, ConfigurationError: an argument can't work.
@@ -46,6 +55,10 @@ class Model:
         rate: Rate | None = None,
         record: str | Path | None = None,
         replay: str | Path | None = None,
+        settings: Mapping[str, Any] | None = None,
+        timeout_s: float | None = None,
+        context: int | None = None,
+        client: Any = None,
     ) -> None:
         self.function: Function | None = None
         if callable(name_or_function):
@@ -60,10 +73,14 @@ class Model:
             raise DefinitionError(f"Model: rate={shown(rate)}: write rate=Rate(per_s=2.0), from agentbus.limits")
         if record and replay:
             raise DefinitionError("Model records or replays: leave out record= or replay=")
-        if isinstance(longest, bool) or not isinstance(longest, int) or longest < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise DefinitionError(f"Model: longest={shown(longest)}: write a number of tokens")
+        if client is not None:
+            check_client(client, alone=not (url or key or self.function))
         self.url = check_url(url) if url else None
-        self.longest = longest
+        self.longest = check_tokens("longest", longest)
+        self.context = 0 if context is None else check_tokens("context", context, least=1)
+        self.settings = check_settings(settings)
+        self.timeout_s = check_timeout(timeout_s)
+        self.client = client
         self.key = key
         self.rate = rate
         self.record = record
@@ -88,17 +105,19 @@ class OpenModel:
         elif model.function:
             answering = Calling(model.function).chat
         else:
-            self._server = OpenAIModel(model.name, model.url, model.key, model.longest)
+            self._server = OpenAIModel(model.name, model.url, model.key, model.longest, model.client)
             answering = self._server.chat
         if model.record:
             key = self._server.key if self._server else ""
             answering = Recorder(answering, model.name, model.record, key).chat
         self._answering = answering
+        self._settings = model.settings
+        self._timeout_s = model.timeout_s
         self._bucket = Bucket(model.rate, asyncio.get_running_loop().time()) if model.rate else None
         self._turn = asyncio.Lock()
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
+        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
         """The answer, piece by piece: texts, tool calls, and the usage, if it is known. A reader that stops before the
         end closes the generator, by `contextlib.aclosing`.
@@ -108,6 +127,7 @@ class OpenModel:
             offers: the tools that the model may call.
             longest: tokens of the answer, where that is less than the model's own limit. Functions and recordings have
                 none.
+            options: of this request. Its settings override the model's, and the shorter timeout counts.
 
         Raises:
             ModelFailed: there is no whole answer; the type says why.
@@ -116,12 +136,16 @@ class OpenModel:
         if self._bucket is not None:
             await self._wait(self._bucket)
         characters = Characters()
-        async with aclosing(self._answering(said, offers, longest)) as pieces:
-            async for piece in pieces:
-                if not isinstance(piece, str):
+        timeout_s = min(filter(None, (options.timeout_s, self._timeout_s)), default=TIMEOUT_S if self._server else 0.0)
+        options = replace(options, settings={**self._settings, **options.settings}, timeout_s=timeout_s)
+        async with aclosing(self._answering(said, offers, longest, options)) as pieces:
+            begun = False
+            while (piece := await _next(pieces, timeout_s, begun=begun)) is not None:
+                begun = True
+                if isinstance(piece, str):
+                    piece = characters.take(piece)
+                if piece not in ("", Progress(0)):
                     yield piece
-                elif text := characters.take(piece):
-                    yield text
         if rest := characters.end():
             yield rest
 
@@ -140,6 +164,19 @@ class OpenModel:
         async with self._turn:  # in the order in which they came
             while not bucket.take(1, now()):  # noqa: ASYNC110 - time has no event
                 await asyncio.sleep(bucket.retry_s())
+
+
+async def _next(pieces: AsyncGenerator[Heard, None], timeout_s: float, *, begun: bool) -> Heard | None:
+    """The next piece of an answer, or None after the last. A timeout of 0 sets no limit."""
+    limit = asyncio.timeout(timeout_s or None)
+    try:
+        async with limit:
+            return await anext(pieces, None)
+    except TimeoutError as error:
+        if not limit.expired():
+            raise
+        text = f"the model sent nothing for {timeout_s:g} s. If it needs more time, raise timeout_s in Model(...)"
+        raise (AnswerBroken if begun else ModelUnavailable)(text) from error
 
 
 class OpenModels:

@@ -6,14 +6,17 @@ Reference: the requests and messages of https://platform.openai.com/docs/api-ref
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias, cast
 
 from ...errors import ConfigurationError
 from ...given import shown
-from ..chat import Call, Offer, Said
+from ..chat import Call, Image, Offer, Said
 
 Form: TypeAlias = dict[str, Any]
+DEEPEST = 64
+"""Levels of JSON that are sent back to a server. Common parsers stop at 100 or 128."""
 
 
 def messages_of(said: Sequence[Said]) -> list[Form]:
@@ -35,6 +38,9 @@ def tools_of(offers: Sequence[Offer]) -> list[Form]:
 def _message(said: Said) -> Form:
     if said.role == "tool":
         return {"role": "tool", "tool_call_id": said.call_id, "content": said.text}
+    if said.images:
+        text = [{"type": "text", "text": said.text}] if said.text.strip() else []
+        return {"role": said.role, "content": [*text, *map(_image, said.images)]}
     if not said.calls:
         return {"role": said.role, "content": said.text}
     calls = [
@@ -44,15 +50,35 @@ def _message(said: Said) -> Form:
     return {"role": said.role, "content": said.text or None, "tool_calls": calls}
 
 
+def _image(image: Image) -> Form:
+    return {
+        "type": "image_url",
+        "image_url": {"url": f"data:{image.media_type};base64,{b64encode(image.data).decode()}"},
+    }
+
+
 def _object(arguments: str) -> str:
-    """The arguments of an earlier call. Many servers refuse a whole conversation if they are not an object in JSON, so
-    a wrong text is put into one."""
+    """The arguments of an earlier call. Many servers refuse a whole conversation if they are not a JSON object that
+    their parser can read, so anything else is put into one as a string."""
     try:
-        if isinstance(json.loads(arguments), dict):
+        value: object = json.loads(arguments)
+        if isinstance(value, dict) and is_shallow(cast("Form", value)):
+            json.dumps(value, allow_nan=False, ensure_ascii=False).encode()  # NaN and lone surrogates are not portable
             return arguments
-    except ValueError:
+    except (ValueError, RecursionError):
         pass
     return json.dumps({"not_an_object": arguments})
+
+
+def is_shallow(value: object) -> bool:
+    """Whether a JSON value has at most `DEEPEST` levels."""
+    level: list[Any] = [value]
+    for _ in range(DEEPEST + 1):
+        containers: list[Any] = [each for each in level if isinstance(each, dict | list)]
+        if not containers:
+            return True
+        level = [inner for each in containers for inner in (each.values() if hasattr(each, "values") else each)]
+    return False
 
 
 def call_of(given: Mapping[str, Any], number: int) -> Call:

@@ -5,8 +5,9 @@ One line of JSON for each answer::
     {"messages": [...], "model": "gpt-x", "tools": [...], "answer": [[0.31, "Hel"], [0.02, "lo"]]}
 
 ``messages`` and ``tools`` are in OpenAI's form. Each piece of the answer has the seconds since the one before it. It is
-a text, ``{"call": [id, name, arguments]}``, ``{"usage": [asked, answered]}``, or ``{"error": [type, text]}`` where the
-answer failed. A key is never written, not even where a tool has found it.
+a text, ``{"call": [id, name, arguments]}``, ``{"usage": [asked, answered]}``, ``{"extra": [json]}``,
+``{"progress": [bytes]}``, or ``{"error": [type, text]}`` where the answer failed. A question with settings also has
+``"settings"``. An image is written as its SHA-256. A key is never written, not even where a tool has found it.
 """
 
 from __future__ import annotations
@@ -15,14 +16,16 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
+from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from typing import TypeAlias
 
 from ...errors import AnswerBroken, ConfigurationError, ModelFailed
-from ..chat import Call, Heard, Offer, Said, Usage
+from ..chat import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
 from .form import Form, messages_of, tools_of
 
-Answering: TypeAlias = Callable[[Sequence[Said], Sequence[Offer], int], AsyncGenerator[Heard, None]]
+Answering: TypeAlias = Callable[[Sequence[Said], Sequence[Offer], int, Options], AsyncGenerator[Heard, None]]
 """The method `chat` of a model, with the tokens of the longest answer; 0: the model's own limit."""
 
 SHORTEST_KEY = 12
@@ -52,7 +55,7 @@ class Recorder:
         self._write("")
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
+        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
         """The other model's answer. It is written when it has ended, or its reader has left."""
         now = asyncio.get_running_loop().time
@@ -65,11 +68,12 @@ class Recorder:
             answer.append((round(at - before + more_s, 6), piece))
             before = at
 
-        question = question_of(self._name, said, offers)
+        question = question_of(self._name, said, offers, options)
         try:
-            async with aclosing(self._answering(said, offers, longest)) as pieces:
+            async with aclosing(self._answering(said, offers, longest, options)) as pieces:
                 async for piece in pieces:
-                    note(_written(piece))
+                    if piece != Progress(0):
+                        note(_written(piece))
                     yield piece
         except ModelFailed as error:
             note({"error": [type(error).__name__, str(error)]})
@@ -91,9 +95,14 @@ class Recorder:
             raise ConfigurationError(f"record={str(self._path)!r}: {error.strerror}") from error
 
 
-def question_of(name: str, said: Sequence[Said], offers: Sequence[Offer]) -> Form:
+def question_of(name: str, said: Sequence[Said], offers: Sequence[Offer], options: Options = DEFAULTS) -> Form:
     """What a model is asked, as a file has it."""
-    return {"messages": messages_of(said), "model": name, "tools": tools_of(offers)}
+    question = {"messages": messages_of([_hashed(each) for each in said]), "model": name, "tools": tools_of(offers)}
+    return {**question, "settings": dict(options.settings)} if options.settings else question
+
+
+def _hashed(said: Said) -> Said:
+    return replace(said, images=tuple(replace(image, data=sha256(image.data).digest()) for image in said.images))
 
 
 def _written(piece: Heard) -> object:
@@ -101,4 +110,8 @@ def _written(piece: Heard) -> object:
         return {"call": [piece.id, piece.name, piece.arguments]}
     if isinstance(piece, Usage):
         return {"usage": [piece.asked, piece.answered]}
+    if isinstance(piece, Extra):
+        return {"extra": [piece.fields]}
+    if isinstance(piece, Progress):
+        return {"progress": [piece.size]}
     return piece

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias, cast
@@ -16,8 +17,9 @@ from typing import Any, TypeAlias, cast
 from ... import errors
 from ...errors import ConfigurationError, ModelFailed, NotRecorded
 from ...given import shown
-from ..chat import Call, Heard, Offer, Said, Usage
-from .form import Form
+from .._repair import repaired
+from ..chat import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from .form import Form, call_of, messages_of
 from .recording import question_of
 
 Answer: TypeAlias = list[tuple[float, Heard | ModelFailed]]
@@ -57,11 +59,19 @@ class Replay:
             if not name:
                 question["model"] = ""
             self._recorded.setdefault(_key(question), _Recorded(question, [])).answers.append(answer)
+        self._repaired: dict[str, _Recorded] = {}
+        for recorded in self._recorded.values():
+            with suppress(KeyError, TypeError, AttributeError, ConfigurationError):  # such messages need no other form
+                messages = self._repair(recorded.question)
+                self._repaired.setdefault(_key({**recorded.question, "messages": messages}), recorded)
 
-    async def chat(self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0) -> AsyncGenerator[Heard, None]:
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[Heard, None]:
         """The recorded answer. Raises the error with which it ended, or `NotRecorded`."""
-        question = question_of(self._name, said, offers)
-        recorded = self._recorded.get(_key(question))
+        question = question_of(self._name, said, offers, options)
+        key = _key(question)
+        recorded = self._recorded.get(key) or self._repaired.get(key)
         if recorded is None:
             raise NotRecorded(f"{self._path} has no answer to this question{self._nearest(question)}")
         for pause_s, piece in recorded.next():
@@ -69,6 +79,28 @@ class Replay:
             if isinstance(piece, ModelFailed):
                 raise type(piece)(*piece.args)
             yield piece
+
+    def _repair(self, question: Form) -> list[Form]:
+        """The form in which a turn asks a recorded question whose history a strict server would refuse.
+
+        Recordings of agentbus 0.1 have such histories. They contain each question whose answer failed, without that
+        answer. A turn leaves such a question out, or follows it with the part of the answer that arrived.
+        """
+        messages: list[Form] = question["messages"]
+        said: list[Said] = []
+        for number, message in enumerate(messages, 1):
+            calls = tuple(call_of(call, 0) for call in message.get("tool_calls", ()))
+            said.append(Said(message["role"], message["content"] or "", calls, message.get("tool_call_id", "")))
+            if number == len(messages) or messages[number]["role"] != "user" or message["role"] == "assistant":
+                continue
+            failed = self._recorded.get(_key({**question, "messages": messages[:number]}))
+            if failed is None:
+                continue
+            if text := "".join(piece for _, piece in failed.answers[-1] if isinstance(piece, str)):
+                said.append(Said("assistant", text))
+            elif message["role"] == "user":
+                said.pop()
+        return messages_of(repaired(said))
 
     def _nearest(self, question: Form) -> str:
         key = _key(question)
@@ -127,6 +159,7 @@ def _load(path: str) -> list[tuple[Form, Answer]]:
         try:
             entry = json.loads(line)
             question = {name: entry[name] for name in ("messages", "model", "tools")}
+            question |= {"settings": entry["settings"]} if "settings" in entry else {}
             found.append((question, [(float(pause_s), _piece(piece)) for pause_s, piece in entry["answer"]]))
         except (ValueError, TypeError, KeyError) as error:
             told = f"{type(error).__name__}: {error}"
@@ -143,4 +176,4 @@ def _piece(written: Any) -> Heard | ModelFailed:
         if isinstance(kind, type) and issubclass(kind, ModelFailed):
             return kind(values[1])
         return ModelFailed(": ".join(values))
-    return {"call": Call, "usage": Usage}[what](*values)
+    return {"call": Call, "usage": Usage, "extra": Extra, "progress": Progress}[what](*values)

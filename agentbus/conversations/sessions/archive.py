@@ -59,6 +59,16 @@ class Archive:
         self._unsure: Head | None = None  # written, perhaps: the store did not answer
 
     @property
+    def store(self) -> Store:
+        """The store."""
+        return self._store
+
+    @property
+    def keep_s(self) -> float:
+        """Seconds after which the session ends if it is not used."""
+        return self._keep_s
+
+    @property
     def worn(self) -> bool:
         """Whether the history has to be written anew: it is in too many values, or they expire too soon."""
         head, needed_s = self._head, self._clock() + 1.5 * self._keep_s

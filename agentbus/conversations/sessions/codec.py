@@ -9,15 +9,15 @@ from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...wire.v1.sessions_pb2 import SessionHead, SessionHistory
-from ..chat import Call, Role, Said
+from ..chat import Call, Image, Role, Said
 from .model import Head
 
 FORMAT = 1
 """The format that is written. Raise it when older releases would misread the new one."""
 
 
-def encode(said: Iterable[Said]) -> bytes:
-    """The bytes of a history."""
+def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
+    """The bytes of a history. Images are included only with `images`; otherwise their addresses stand for them."""
     return SessionHistory(
         said=[
             SessionHistory.Said(
@@ -25,6 +25,14 @@ def encode(said: Iterable[Said]) -> bytes:
                 text=each.text,
                 calls=[SessionHistory.Call(id=c.id, name=c.name, arguments=c.arguments) for c in each.calls],
                 call_id=each.call_id,
+                images=[
+                    SessionHistory.Image(media_type=i.media_type, cid=i.cid, data=i.data if images else b"")
+                    for i in each.images
+                ],
+                extra=each.extra,
+                asked_bytes=each.counted[0],
+                asked_tokens=each.counted[1],
+                withheld=each.withheld,
             )
             for each in said
         ]
@@ -43,6 +51,10 @@ def decode(data: bytes, what: str) -> tuple[Said, ...]:
             text=each.text,
             calls=tuple(Call(call.id, call.name, call.arguments) for call in each.calls),
             call_id=each.call_id,
+            images=tuple(Image(image.media_type, image.cid, image.data) for image in each.images),
+            extra=each.extra,
+            counted=(each.asked_bytes, each.asked_tokens),
+            withheld=each.withheld,
         )
         for each in read.said
     )

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeAlias
+from operator import is_
+from typing import Any, TypeAlias
 
 from ...agents.context import Context
+from ...errors import AgentBusError
 from ...storage.turns.context import TurnContext
 from ..chat import Said
+from ._attachments import Attachments
 from .archive import Archive
 from .codec import decode, encode
 from .joining import closing, joined
@@ -20,6 +24,8 @@ Summarize: TypeAlias = Callable[[Sequence[Said]], Awaitable[str]]
 """Writes a summary of messages."""
 
 ASKED = "Summarize our conversation so far."
+FRAMING = 48
+"""Bytes that a stored message has besides its text."""
 SUMMARY_S = 60.0
 """Seconds that a summary may take."""
 
@@ -40,10 +46,11 @@ class Session:
         name: the session's.
         archive: where it is kept.
         limit: its bytes, at most.
-        overflow: what happens when it reaches the limit.
+        overflow: what happens when it reaches the limit, or the model's context.
 
     Attributes:
         summarize: writes the summaries for `overflow="summarize"`. None: the oldest turns are dropped.
+        attachments: holds its images.
     """
 
     def __init__(self, ctx: Context, name: str, archive: Archive, *, limit: int, overflow: Overflow) -> None:
@@ -52,10 +59,12 @@ class Session:
         self.summarize: Summarize | None = None
         self._archive = archive
         self._limit = limit
-        self._overflow = overflow
+        self.overflow: Overflow = overflow
+        self.attachments = Attachments(ctx, archive.store, archive.keep_s)
+        self._turns: list[AsyncGenerator[Any, None]] = []
         self._state = _State()
         self._adding = asyncio.Lock()
-        self._unsure: tuple[tuple[Said, ...], _State] | None = None  # a write that was not answered
+        self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # a write that was not answered
 
     @property
     def said(self) -> Sequence[Said]:
@@ -91,19 +100,50 @@ class Session:
         async with self._adding:
             if self._unsure is not None and await self._was_stored(said):
                 return
-            new = joined(self._state.said, said)
-            state = self._with(new)
-            if state.size > self._limit:
-                state = await self._shorten(state)
-            elif not self._archive.worn:
-                await self._store(said, state, self._archive.add(encode(new)))
-                return
-            await self._store(said, state, self._archive.rewrite(encode(state.said)))
+            history = self._state.said + joined(self._state.said, said)
+            await self._replace(said, await self.within_limit(history))
+
+    async def replace(self, history: Sequence[Said]) -> None:
+        """Stores a whole history in place of the present one, without checking the limit. Raises as `add`."""
+        async with self._adding:
+            await self.settle()
+            await self._replace(None, tuple(history))
+
+    async def settle(self) -> None:
+        """Updates `said` after a write that was cancelled or not confirmed."""
+        if self._unsure is not None:
+            await self._was_stored(())
+
+    def close_later(self, turn: AsyncGenerator[Any, None]) -> None:
+        """Has `close_turns` close the parts of a turn."""
+        self._turns = [*(each for each in self._turns if getattr(each, "ag_frame", None)), turn]
+
+    async def close_turns(self) -> None:
+        """Closes the turns that their readers have abandoned, while they can still store their last messages."""
+        for turn in self._turns:
+            if not getattr(turn, "ag_running", False):
+                await turn.aclose()
+
+    async def _replace(self, said: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
+        old = self._state.said
+        if not self._archive.worn and self._continues(history):
+            new = history[len(old) :]
+            await self._store(said, self._with(new), self._archive.add(encode(new)))
+            return
+        data = encode(history)
+        await self._store(said, _State(history, len(data)), self._archive.rewrite(data))
+        kept = {image for each in history for image in each.images}
+        with suppress(AgentBusError):  # they expire in any case
+            await self.attachments.remove(image for each in old for image in each.images if image not in kept)
+
+    def _continues(self, history: Sequence[Said]) -> bool:
+        """Whether a history begins with the very messages that are stored."""
+        return len(history) >= len(self._state.said) and all(map(is_, self._state.said, history))
 
     def _with(self, new: tuple[Said, ...]) -> _State:
         return _State(self._state.said + new, self._state.size + len(encode(new)))
 
-    async def _store(self, said: tuple[Said, ...], state: _State, writing: Awaitable[None]) -> None:
+    async def _store(self, said: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
         self._unsure = said, state
         await writing
         self._state, self._unsure = state, None
@@ -120,23 +160,52 @@ class Session:
 
     # -- the limit -------------------------------------------------------------------------------------------------
 
-    async def _shorten(self, state: _State) -> _State:
-        """The history with room for more: about half of the limit, so that this happens seldom."""
-        said, sizes = state.said, [len(encode([each])) for each in state.said]
-        if self._overflow == "refuse":
-            raise self._full(state.size, "and it refuses what is beyond: use overflow='summarize' or 'drop_oldest'")
-        gone = oldest(said, sizes, self._limit // 2)
-        rest = [each for position, each in enumerate(said) if position not in gone]
+    def room(self, coming: Sequence[Said]) -> int:
+        """Bytes that an answer, or the results of a round of tools, may have after the messages that are `coming`.
+
+        A quarter of the limit stays free, so that the next question does not displace the answer at once.
+        """
+        for_results = bool(coming) and coming[-1].role == "tool"
+        if self.overflow == "refuse":
+            free = self._limit - self._state.size - len(encode(coming))
+            return max((free * 3 // 4 if for_results else free) - FRAMING, 0)
+        said = [*self._state.said, *coming]
+        question = next((each for each in reversed(said) if each.role == "user"), None)
+        staying = [each for each in said if each.role == "system" or each is question]
+        if for_results:
+            staying += said[-len(coming) - 1 :]
+        return max((self._limit - len(encode(staying))) * 3 // 4 - FRAMING, 0)
+
+    async def within_limit(self, history: tuple[Said, ...]) -> tuple[Said, ...]:
+        """The history, shortened to about half of the limit if it exceeds the limit. Stores nothing.
+
+        Raises:
+            SessionFull: it does not fit.
+        """
+        new = history[len(self._state.said) :]
+        size = self._with(new).size if self._continues(history) else len(encode(history))
+        if size <= self._limit:
+            return history
+        if self.overflow == "refuse":
+            raise self._full(size, "and it refuses what is beyond: use overflow='summarize' or 'drop_oldest'")
+        sizes = [len(encode([each])) for each in history]
+        gone = oldest(history, sizes, self._limit // 2)
         size = sum(sizes) - sum(sizes[position] for position in gone)
         if size > self._limit:
             raise self._full(size, "of which nothing can be left out: use shorter messages")
-        summary = await self._summary([said[position] for position in sorted(gone)], self._limit - size)
+        return await self.without(history, gone, self._limit - size)
+
+    async def without(self, history: Sequence[Said], gone: Collection[int], room: int) -> tuple[Said, ...]:
+        """The history without the messages at some positions. If `overflow` asks for a summary, and the summary fits
+        into `room` bytes, it takes their place. Stores nothing."""
+        rest = [each for position, each in enumerate(history) if position not in gone]
+        summary = await self._summary([history[position] for position in sorted(gone)], room)
         first = next((at for at, each in enumerate(rest) if each.role != "system"), len(rest))
-        return _State((*rest[:first], *summary, *rest[first:]), size + len(encode(summary)))
+        return (*rest[:first], *summary, *rest[first:])
 
     async def _summary(self, gone: Sequence[Said], room: int) -> tuple[Said, ...]:
         """A turn with a summary of these messages; nothing if they are dropped without one."""
-        if self._overflow != "summarize":
+        if self.overflow != "summarize":
             return ()
         reason = "no function for summaries is set"
         if self.summarize is not None:

@@ -6,6 +6,7 @@ A process may die, or a turn may be cancelled, between a call and its result. Th
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from ...errors import ConfigurationError
 from ..chat import Call, Said
@@ -56,7 +57,7 @@ def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
 
 def _valid(said: Said) -> Said:
     calls = tuple(Call(_text(call.id), _text(call.name), _text(call.arguments)) for call in said.calls)
-    return Said(said.role, _text(said.text), calls, _text(said.call_id))
+    return replace(said, text=_text(said.text), calls=calls, call_id=_text(said.call_id))
 
 
 def _text(text: str) -> str:

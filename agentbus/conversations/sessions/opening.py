@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import get_args
 
 from ...agents.context import Context
@@ -13,6 +13,7 @@ from ...storage import Bucket, Delete
 from ...transports.stream_values import default
 from ...transports.transport import Transport
 from ..chat import Said
+from ._attachments import remove_everywhere, watch_removals
 from .archive import FORGOTTEN_S, Archive, read_rest, removed
 from .codec import decode, decode_head
 from .history import Session
@@ -49,8 +50,8 @@ async def session(
         name: any text of up to 200 characters. Each agent has sessions of its own. Empty: a new conversation, which
             ends after an hour.
         limit: bytes of its history, up to 16 MiB. By default 256 KiB.
-        overflow: what happens at the limit. ``"summarize"``: a summary replaces the oldest turns. ``"drop_oldest"``:
-            they are dropped. ``"refuse"``: `Session.add` raises `SessionFull`.
+        overflow: what happens at the limit, and when the model's context is full. ``"summarize"``: a summary replaces
+            the oldest turns. ``"drop_oldest"``: they are dropped. ``"refuse"``: `SessionFull` is raised.
         keep_s: seconds after its last use at which the session ends.
 
     Raises:
@@ -75,7 +76,10 @@ async def session(
         archive = Archive(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
         found = Session(ctx, name, archive, limit=limit, overflow=overflow)
         await found.restore()
-        yield found
+        try:
+            yield found
+        finally:
+            await found.close_turns()
 
 
 async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> tuple[SessionInfo, ...]:
@@ -111,7 +115,7 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
 
 
 async def delete_session(transport: Transport, realm: str, agent: str, name: str) -> bool:
-    """Deletes a session; returns whether there was one. A turn that uses it gets `SessionLost` when it adds to it.
+    """Deletes a session and its attachments; returns whether there was one. A turn that uses it gets `SessionLost`.
 
     Raises:
         Unauthorized: only nodes that are enrolled for the agent's name may do that.
@@ -120,10 +124,14 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
     bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))
     while (entry := await bucket.get(key)) is not None:
         head = decode_head(entry.value, f"session {name!r}")
+        said: Sequence[Said] = ()
+        with suppress(CheckpointInvalid):  # the images of a damaged session expire
+            said = decode(b"".join([*await read_rest(bucket, key, head, name), head.tail]), name)
         try:
             await bucket.commit([*removed(key, head), Delete(key, entry.revision, ttl_s=FORGOTTEN_S)])
         except Conflict:  # a turn has just added to it
             continue
+        await remove_everywhere(bucket, agent, said)
         return True
     return False
 
@@ -148,6 +156,7 @@ async def _opened(ctx: Context) -> Bucket:
                 f"node {ctx.node!r} may not keep sessions of the agent {ctx.me!r}: let agents write the keys below"
                 f" their own names, by `agentbus realm change DIR --bucket {BUCKET}`"
             ) from error
+        await watch_removals(ctx, bucket)
         opened[ctx.me] = bucket
     return opened[ctx.me]
 

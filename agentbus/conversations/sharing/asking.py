@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ...agents.context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
 from ...storage.turns import lasting_id
-from ..chat import Heard, Offer, Said
+from .._fitting import Window
+from ..chat import DEFAULTS, Heard, Offer, Options, Said
 from ..failures import own_errors
 from .codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
 
@@ -29,12 +30,16 @@ class SharedModel:
         to: the name of the agent that is the model.
         session: the session's name.
         longest: tokens of the longest answer; 0: the model's own limit.
+        options: what the asker chooses.
+        window: the context for which the asker shortens the history.
     """
 
     ctx: Context
     to: str
     session: str
     longest: int = 0
+    options: Options = DEFAULTS
+    window: Window = field(default_factory=Window)
 
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
@@ -48,7 +53,15 @@ class SharedModel:
             BudgetExceeded, HandlerFailed: so the model's node has answered.
         """
         longest, turn = longest or self.longest, self.ctx.message_id
-        question = encode_question(said, offers, longest=longest, session=self.session, turn=turn)
+        question = encode_question(
+            said,
+            offers,
+            longest=longest,
+            session=self.session,
+            turn=turn,
+            options=self.options,
+            context=self.window.tokens,
+        )
         once = lasting_id(self.ctx, f"ask {self.to}")
         answer = self._once(AskModelOnce(id=once, question=question)) if once else self._now(question)
         with own_errors():

@@ -8,26 +8,60 @@ from dataclasses import replace
 from typing import Any, cast
 
 from ...errors import SchemaMismatch
-from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelPiece, TokenUsage
+from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, ModelPiece, TokenUsage
 from ...wire.v1.sessions_pb2 import SessionHistory
 from ...wire.v1.tools_pb2 import OfferedTool
-from ..chat import Call, Heard, Offer, Said, Usage
+from ..chat import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from ..models._settings import check_settings
 from ..sessions import codec as histories
 
-__all__ = ["AskModel", "AskModelOnce", "ModelPiece", "decode", "decode_question", "encode", "encode_question"]
+__all__ = [
+    "AskModel",
+    "AskModelOnce",
+    "ModelPiece",
+    "decode",
+    "decode_options",
+    "decode_question",
+    "encode",
+    "encode_question",
+]
 
 
 def encode_question(
-    said: Sequence[Said], offers: Sequence[Offer], *, longest: int, session: str, turn: str
+    said: Sequence[Said],
+    offers: Sequence[Offer],
+    *,
+    longest: int,
+    session: str,
+    turn: str,
+    options: Options = DEFAULTS,
+    context: int = 0,
 ) -> AskModel:
-    """A question as it travels."""
+    """A question as it travels. `context`: the tokens for which the history was shortened."""
     valid = [replace(each, text=_valid(each.text)) for each in said]
     tools = [
         OfferedTool(name=offer.name, description=_valid(offer.description), schema=json.dumps(offer.schema))
         for offer in offers
     ]
-    history = SessionHistory.FromString(histories.encode(valid))
-    return AskModel(history=history, tools=tools, longest=longest, session=session, turn=turn)
+    history = SessionHistory.FromString(histories.encode(valid, images=True))
+    chosen = ModelOptions(
+        settings=json.dumps(dict(options.settings)),
+        schema="" if options.schema is None else json.dumps(options.schema),
+        timeout_s=options.timeout_s,
+        context=context,
+    )
+    return AskModel(history=history, tools=tools, longest=longest, session=session, turn=turn, options=chosen)
+
+
+def decode_options(asked: AskModel) -> Options:
+    """What the asker has chosen. Raises `SchemaMismatch`, also for settings that would defeat budgets."""
+    chosen = asked.options
+    try:
+        settings = check_settings(json.loads(chosen.settings or "{}"))
+        schema = dict[str, Any](json.loads(chosen.schema)) if chosen.schema else None
+    except (ValueError, TypeError, RecursionError) as error:
+        raise SchemaMismatch(f"the options of a question to a model are invalid: {error}") from None
+    return Options(settings=settings, schema=schema, timeout_s=chosen.timeout_s if 0 < chosen.timeout_s < 1e9 else 0.0)
 
 
 def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
@@ -56,6 +90,10 @@ def encode(piece: Heard | None) -> ModelPiece:
             return ModelPiece(call=SessionHistory.Call(id=_valid(piece.id), name=name, arguments=arguments))
         case Usage():
             return ModelPiece(usage=TokenUsage(asked=max(0, piece.asked), answered=max(0, piece.answered)))
+        case Extra():
+            return ModelPiece(extra=piece.fields)
+        case Progress():
+            return ModelPiece(progress=piece.size)
 
 
 def decode(piece: ModelPiece) -> Heard | None:
@@ -65,6 +103,10 @@ def decode(piece: ModelPiece) -> Heard | None:
             return Call(piece.call.id, piece.call.name, piece.call.arguments)
         case "usage":
             return Usage(piece.usage.asked, piece.usage.answered)
+        case "extra":
+            return Extra(piece.extra)
+        case "progress":
+            return Progress(piece.progress)
         case "again":
             return None
         case _:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
+from dataclasses import replace
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -12,10 +14,12 @@ from ...agents.agent import Agent
 from ...agents.behaviors import rpc
 from ...agents.context import Context
 from ...agents.middleware import Handler
-from ...errors import Unauthorized
-from ..chat import Provider
+from ...errors import ModelRefused, Unauthorized
+from .._fitting import CERTAINLY, Window
+from .._sizes import Scale, request_size
+from ..chat import DEFAULTS, Extra, Offer, Options, Progress, Provider, Said
 from ..steps import answered
-from .codec import AskModel, AskModelOnce, ModelPiece, decode_question, encode
+from .codec import AskModel, AskModelOnce, ModelPiece, decode_options, decode_question, encode
 
 AT_ONCE = 256
 """Questions that are answered at the same time, of each kind. `rate=` of the model sets its pace."""
@@ -35,8 +39,12 @@ def _of_the_asker(handler: Handler) -> Handler:
 class HostedModel(Agent):
     """Answers questions of other agents, of each durable turn once."""
 
+    settings: dict[str, Any]
+    context: int
+    longest: int
+
     @abstractmethod
-    def _answering(self, ctx: Context, *, session: str, turn: str) -> Provider:
+    def _answering(self, ctx: Context, *, session: str, turn: str, options: Options = DEFAULTS) -> Provider:
         """The model, for a question that was asked in this session and turn."""
 
     @rpc(AskModel, ModelPiece, concurrency=AT_ONCE)
@@ -54,7 +62,23 @@ class HostedModel(Agent):
     async def _pieces(self, asked: AskModel, ctx: Context) -> AsyncGenerator[ModelPiece, None]:
         said, offers = decode_question(asked)
         session, turn = (f"{ctx.sender}/{name}" for name in (asked.session, asked.turn))
-        model = self._answering(ctx, session=session, turn=turn)
+        options, has_options = decode_options(asked), asked.HasField("options")
+        if has_options and self.context:
+            self._check_size(said, offers, asked.options.context)
+        options = replace(options, settings={**options.settings, **self.settings})
+        model = self._answering(ctx, session=session, turn=turn, options=options)
         async with aclosing(answered(ctx, model, said, offers, asked.longest)) as pieces:
             async for piece in pieces:
-                yield encode(piece)
+                if has_options or not isinstance(piece, Extra | Progress):
+                    yield encode(piece)
+
+    def _check_size(self, said: Sequence[Said], offers: Sequence[Offer], assumed: int) -> None:
+        """Refuses a long history as a server would, so that the asker learns this model's context and shortens it."""
+        scale, size = Scale.of(said), request_size(said, offers)
+        can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in said)
+        room = Window(self.context, self.longest).room(scale)
+        if size > (room if can_shorten else scale.size_of(round(CERTAINLY * self.context))):
+            raise ModelRefused(
+                f"the model's maximum context length is {self.context} tokens, and the question has about"
+                f" {scale.tokens_of(size)}. Ask a shorter question"
+            )

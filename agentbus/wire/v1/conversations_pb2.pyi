@@ -8,12 +8,24 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Ask(_message.Message):
-    __slots__ = ("text", "session")
+    __slots__ = ("text", "session", "attachments")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    ATTACHMENTS_FIELD_NUMBER: _ClassVar[int]
     text: str
     session: str
-    def __init__(self, text: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
+    attachments: _containers.RepeatedCompositeFieldContainer[Attachment]
+    def __init__(self, text: _Optional[str] = ..., session: _Optional[str] = ..., attachments: _Optional[_Iterable[_Union[Attachment, _Mapping]]] = ...) -> None: ...
+
+class Attachment(_message.Message):
+    __slots__ = ("media_type", "data", "cid")
+    MEDIA_TYPE_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    CID_FIELD_NUMBER: _ClassVar[int]
+    media_type: str
+    data: bytes
+    cid: str
+    def __init__(self, media_type: _Optional[str] = ..., data: _Optional[bytes] = ..., cid: _Optional[str] = ...) -> None: ...
 
 class Part(_message.Message):
     __slots__ = ("text", "tool", "tokens", "waits_for")
@@ -28,18 +40,32 @@ class Part(_message.Message):
     def __init__(self, text: _Optional[str] = ..., tool: _Optional[str] = ..., tokens: _Optional[int] = ..., waits_for: _Optional[str] = ...) -> None: ...
 
 class AskModel(_message.Message):
-    __slots__ = ("history", "tools", "longest", "session", "turn")
+    __slots__ = ("history", "tools", "longest", "session", "turn", "options")
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     TOOLS_FIELD_NUMBER: _ClassVar[int]
     LONGEST_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
     history: _sessions_pb2.SessionHistory
     tools: _containers.RepeatedCompositeFieldContainer[_tools_pb2.OfferedTool]
     longest: int
     session: str
     turn: str
-    def __init__(self, history: _Optional[_Union[_sessions_pb2.SessionHistory, _Mapping]] = ..., tools: _Optional[_Iterable[_Union[_tools_pb2.OfferedTool, _Mapping]]] = ..., longest: _Optional[int] = ..., session: _Optional[str] = ..., turn: _Optional[str] = ...) -> None: ...
+    options: ModelOptions
+    def __init__(self, history: _Optional[_Union[_sessions_pb2.SessionHistory, _Mapping]] = ..., tools: _Optional[_Iterable[_Union[_tools_pb2.OfferedTool, _Mapping]]] = ..., longest: _Optional[int] = ..., session: _Optional[str] = ..., turn: _Optional[str] = ..., options: _Optional[_Union[ModelOptions, _Mapping]] = ...) -> None: ...
+
+class ModelOptions(_message.Message):
+    __slots__ = ("settings", "schema", "timeout_s", "context")
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_S_FIELD_NUMBER: _ClassVar[int]
+    CONTEXT_FIELD_NUMBER: _ClassVar[int]
+    settings: str
+    schema: str
+    timeout_s: float
+    context: int
+    def __init__(self, settings: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., context: _Optional[int] = ...) -> None: ...
 
 class AskModelOnce(_message.Message):
     __slots__ = ("id", "question")
@@ -50,16 +76,20 @@ class AskModelOnce(_message.Message):
     def __init__(self, id: _Optional[str] = ..., question: _Optional[_Union[AskModel, _Mapping]] = ...) -> None: ...
 
 class ModelPiece(_message.Message):
-    __slots__ = ("text", "call", "usage", "again")
+    __slots__ = ("text", "call", "usage", "again", "extra", "progress")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     USAGE_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
+    EXTRA_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     text: str
     call: _sessions_pb2.SessionHistory.Call
     usage: TokenUsage
     again: bool
-    def __init__(self, text: _Optional[str] = ..., call: _Optional[_Union[_sessions_pb2.SessionHistory.Call, _Mapping]] = ..., usage: _Optional[_Union[TokenUsage, _Mapping]] = ..., again: bool = ...) -> None: ...
+    extra: str
+    progress: int
+    def __init__(self, text: _Optional[str] = ..., call: _Optional[_Union[_sessions_pb2.SessionHistory.Call, _Mapping]] = ..., usage: _Optional[_Union[TokenUsage, _Mapping]] = ..., again: bool = ..., extra: _Optional[str] = ..., progress: _Optional[int] = ...) -> None: ...
 
 class TokenUsage(_message.Message):
     __slots__ = ("asked", "answered")

@@ -38,17 +38,36 @@ class SessionHistory(_message.Message):
         name: str
         arguments: str
         def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
+    class Image(_message.Message):
+        __slots__ = ("media_type", "cid", "data")
+        MEDIA_TYPE_FIELD_NUMBER: _ClassVar[int]
+        CID_FIELD_NUMBER: _ClassVar[int]
+        DATA_FIELD_NUMBER: _ClassVar[int]
+        media_type: str
+        cid: str
+        data: bytes
+        def __init__(self, media_type: _Optional[str] = ..., cid: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
     class Said(_message.Message):
-        __slots__ = ("role", "text", "calls", "call_id")
+        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld")
         ROLE_FIELD_NUMBER: _ClassVar[int]
         TEXT_FIELD_NUMBER: _ClassVar[int]
         CALLS_FIELD_NUMBER: _ClassVar[int]
         CALL_ID_FIELD_NUMBER: _ClassVar[int]
+        IMAGES_FIELD_NUMBER: _ClassVar[int]
+        EXTRA_FIELD_NUMBER: _ClassVar[int]
+        ASKED_BYTES_FIELD_NUMBER: _ClassVar[int]
+        ASKED_TOKENS_FIELD_NUMBER: _ClassVar[int]
+        WITHHELD_FIELD_NUMBER: _ClassVar[int]
         role: str
         text: str
         calls: _containers.RepeatedCompositeFieldContainer[SessionHistory.Call]
         call_id: str
-        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ...) -> None: ...
+        images: _containers.RepeatedCompositeFieldContainer[SessionHistory.Image]
+        extra: str
+        asked_bytes: int
+        asked_tokens: int
+        withheld: bool
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ...) -> None: ...
     SAID_FIELD_NUMBER: _ClassVar[int]
     said: _containers.RepeatedCompositeFieldContainer[SessionHistory.Said]
     def __init__(self, said: _Optional[_Iterable[_Union[SessionHistory.Said, _Mapping]]] = ...) -> None: ...

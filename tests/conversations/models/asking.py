@@ -25,7 +25,7 @@ async def answer(model: Provider, said: Sequence[Said] = HELLO, offers: Sequence
 @asynccontextmanager
 async def served(script: Function | None = None, **options: Any) -> AsyncIterator[tuple[ScriptedServer, OpenModel]]:
     """A scripted server, and a model that is there."""
-    async with ScriptedServer(script) as server:
+    async with ScriptedServer(script, strict=True) as server:
         model = Model("any", url=server.url, key=KEY, **options).open()
         try:
             yield server, model

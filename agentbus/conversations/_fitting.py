@@ -1,0 +1,190 @@
+"""Fits the history of a turn into the model's context, and asks again after a refusal that the history has caused.
+
+All changes are made to a draft. The draft replaces the stored history only when the model answers, so a question that
+cannot be answered changes nothing. Sizes are in bytes, and the server's own counts convert them to tokens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from itertools import groupby
+
+from ..errors import ModelRefused
+from ._repair import repaired, unanswered, unread, withholding
+from ._sizes import Scale, request_size, shared, size_of
+from .chat import Heard, Offer, Progress, Provider, Said, Usage
+from .models._overflow import overflow_of
+from .sessions import Session, SessionFull
+from .sessions._attachments import without_images
+from .sessions.shortening import oldest
+from .steps import Memory
+
+UNLIMITED = 1 << 60
+CERTAINLY = 1.5
+"""A question is refused without a request if its estimate exceeds the stated context by this factor."""
+
+
+@dataclass(slots=True)
+class Window:
+    """The context of one model, as a node knows it.
+
+    Attributes:
+        stated: tokens, by ``Model(context=...)``; 0 if it was not given.
+        longest: tokens of the longest answer; 0 for no limit.
+        learned: tokens, by the server's last overflow error; 0 if there was none.
+    """
+
+    stated: int = 0
+    longest: int = 0
+    learned: int = 0
+
+    @property
+    def tokens(self) -> int:
+        """The context, or 0 if it is unknown."""
+        return min(filter(None, (self.stated, self.learned)), default=0)
+
+    def room(self, scale: Scale) -> int:
+        """Bytes that a request may have. Up to a quarter of the context is left for the answer."""
+        if not self.tokens:
+            return UNLIMITED
+        return scale.size_of(self.tokens - min(self.tokens // 4, self.longest or self.tokens))
+
+
+class Fitting:
+    """A `Provider` for one round of a turn. It is given the instructions, and adds the history that fits.
+
+    Attributes:
+        size: bytes of the last request; 0 if none was made in this process.
+    """
+
+    def __init__(self, model: Provider, session: Session, memory: Memory, window: Window) -> None:
+        self.size = 0
+        self._model = model
+        self._session = session
+        self._memory = memory
+        self._window = window
+        self._draft: tuple[Said, ...] = ()
+        self._scale = Scale()
+        self._room = UNLIMITED
+        self._old_images = True
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
+    ) -> AsyncGenerator[Heard | None, None]:
+        """See `Provider`. Raises `SessionFull` if the history is too long, and the session refuses to shorten it."""
+        self._draft = await self._session.within_limit(self._memory.history())
+        self._scale = Scale.of(self._draft)
+        self._room = self._window.room(self._scale)
+        overflow: ModelRefused | None = None
+        while True:
+            request = repaired([*said, *await self._fitted(request_size(said, offers))])
+            self._check(request_size(request, offers), overflow)
+            begun = False
+            try:
+                async with aclosing(self._model.chat(await self._loaded(request), offers, longest)) as pieces:
+                    async for piece in pieces:
+                        if not begun:
+                            begun = True
+                            self._memory.propose(self._draft)
+                        if isinstance(piece, Usage) and piece.asked > self._window.learned:
+                            self._window.learned = 0  # the server has a larger context by now
+                        if not isinstance(piece, Progress):
+                            yield piece
+                return
+            except ModelRefused as error:
+                overflow = error if not begun and self._learns(error) else None
+                if overflow is None and (begun or not self._withholds()):
+                    raise
+
+    def _check(self, size: int, overflow: ModelRefused | None) -> None:
+        """Raises if there is no point in sending a request of this size."""
+        tokens, stated = self._scale.tokens_of(size), self._window.stated
+        stuck = overflow is not None and size >= self.size
+        self.size = size
+        has_history = any(each.role == "assistant" for each in self._draft)
+        if self._session.overflow == "refuse" and has_history and (stuck or 0 < stated < tokens):
+            raise SessionFull(
+                f"session {self._session.name!r} exceeds the model's context, and has overflow='refuse'. Use"
+                " overflow='summarize' or 'drop_oldest', a shorter question, or another session"
+            ) from overflow
+        if overflow is not None and stuck:
+            raise overflow
+        if 0 < CERTAINLY * stated < tokens:
+            raise ModelRefused(
+                f"the question has about {tokens} tokens with its instructions and tools, and the model's context has"
+                f" {stated}. Ask a shorter question"
+            )
+
+    def _learns(self, error: ModelRefused) -> bool:
+        """Makes the next request smaller if the error is an overflow, and returns whether it is."""
+        overflow = overflow_of(str(error))
+        if overflow is None:
+            return False
+        if overflow.asked:
+            self._scale = Scale(self.size, overflow.asked)
+        self._window.learned = overflow.context or self._window.learned
+        self._room = min(self._window.room(self._scale), self.size * 3 // 4)
+        return True
+
+    def _withholds(self) -> bool:
+        """Leaves out the earlier messages that the server may have refused, and returns whether there are any."""
+        if suspects := unanswered(self._draft) or unread(self._draft):
+            self._draft = withholding(self._draft, suspects)
+            return True
+        tried, self._old_images = not self._old_images, False
+        return not tried and any(each.images for each in self._draft[: _last_question(self._draft)])
+
+    async def _loaded(self, request: Sequence[Said]) -> Sequence[Said]:
+        if not self._old_images:
+            last = _last_question(request)
+            request = [*map(without_images, request[:last]), *request[last:]]
+        return await self._session.attachments.loaded(request)
+
+    async def _fitted(self, fixed: int) -> Sequence[Said]:
+        """Shortens the draft, and returns what is sent of it. `fixed`: bytes of the instructions and the tools."""
+        room = self._room - fixed
+        if request_size(self._draft) <= room:
+            return self._draft
+        too_long = [position for position in unanswered(self._draft) if size_of(self._draft[position]) > room // 2]
+        self._draft = withholding(self._draft, too_long)
+        view = _with_shorter_results(self._draft, room)
+        if request_size(view) <= room or self._session.overflow == "refuse":
+            return view
+        gone = _dispensable(view, room)
+        rest = [each for position, each in enumerate(view) if position not in gone]
+        if not gone or request_size(rest) > room:
+            return rest  # there is no room for a summary, so the stored history waits for the next turn
+        self._draft = await self._session.without(self._draft, gone, room - request_size(rest))
+        return _with_shorter_results(self._draft, room)
+
+
+def _last_question(said: Sequence[Said]) -> int:
+    return max((position for position, each in enumerate(said) if each.role == "user"), default=0)
+
+
+def _dispensable(said: Sequence[Said], room: int) -> frozenset[int]:
+    """The positions of the messages to leave out. Half of the room becomes free, so that this happens seldom. The
+    previous turn stays if it fits beside a summary, because the question often refers to it."""
+    sizes = list(map(size_of, said))
+    previous = _last_question(said[: _last_question(said)])
+    older = frozenset(position for position in oldest(said, sizes, room // 2) if position < previous)
+    return older | oldest(said, sizes, room * 5 // 6)
+
+
+def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
+    """The history in which the tool results of each round share a third of the room. If the history ends with results,
+    these also get the room that is left."""
+    if request_size(said) <= room:
+        return list(said)
+    found: list[Said] = []
+    for are_results, group in groupby(said, lambda each: each.role == "tool"):
+        messages = list(group)
+        if are_results:
+            is_last = len(found) + len(messages) == len(said)
+            left = room - request_size([*found, *(replace(each, text="") for each in messages)]) if is_last else 0
+            texts = shared([each.text for each in messages], max(room // 3, left))
+            messages = [replace(each, text=text) for each, text in zip(messages, texts, strict=True)]
+        found += messages
+    return found
