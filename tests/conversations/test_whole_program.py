@@ -34,7 +34,7 @@ async def test_the_program_asks_a_person(program: str, tmp_path: Path, monkeypat
     script = tmp_path / "shop.py"
     script.write_text(program)
     shop = runpy.run_path(str(script), run_name="shop")["Shop"]
-    async with ScriptedServer() as server:  # it calls the tools that it is told to call
+    async with ScriptedServer(strict=True) as server:  # it calls the tools that it is told to call
         monkeypatch.setenv("OPENAI_BASE_URL", server.url)
         desk = Approvals(approvers=[ANNA.public])
         async with Node("memory://program", agents=[shop(), desk]) as node:

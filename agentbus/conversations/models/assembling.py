@@ -194,7 +194,8 @@ def _content(content: Any) -> tuple[str, list[Form]]:
     """The text of a delta's content, and its typed parts that are not text."""
     if isinstance(content, str):
         return content, []
-    parts = [_form(part) for part in ([content] if isinstance(content, dict) else content)]
+    given: list[Any] = [content] if isinstance(content, dict) else content
+    parts = [_form(part) for part in given]
     text = "".join(part.get("text") or "" for part in parts if part.get("type") == "text")
     return text, [part for part in parts if part.get("type") != "text"]
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from ...agents.context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
-from ...storage.turns import lasting_id
+from ...storage.turns import sub_turn
 from .._fitting import Window
 from ..chat import DEFAULTS, Heard, Offer, Options, Said
 from ..failures import own_errors
@@ -62,9 +62,8 @@ class SharedModel:
             options=self.options,
             context=self.window.tokens,
         )
-        once = lasting_id(self.ctx, f"ask {self.to}")
-        answer = self._once(AskModelOnce(id=once, question=question)) if once else self._now(question)
-        with own_errors():
+        with own_errors(), sub_turn(self.ctx, f"ask {self.to}") as once:
+            answer = self._once(AskModelOnce(id=once, question=question)) if once else self._now(question)
             async with aclosing(answer) as pieces:
                 async for piece in pieces:
                     yield decode(piece)

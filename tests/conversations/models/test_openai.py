@@ -52,18 +52,20 @@ async def test_openai_puts_the_pieces_of_several_calls_together() -> None:
     async with served(lambda messages, tools: ["Let me see.", *calls]) as (server, model):
         heard = await answer(model, offers=[LOOKUP])
         assert heard[-2:] == calls
-        said = (*HELLO, Said("assistant", "", tuple(calls)), Said("tool", "hot", call_id="a"))
+        said = (*HELLO, Said("assistant", "", tuple(calls)), *(Said("tool", "hot", call_id=id) for id in "ba"))
         await answer(model, said, [LOOKUP])
     assert server.requests[0]["tools"][0]["function"]["name"] == "lookup"
-    asked, result = server.requests[1]["messages"][-2:]
+    asked, _, result = server.requests[1]["messages"][-3:]
     assert [call["id"] for call in asked["tool_calls"]] == ["a", "b"]
     assert result == {"role": "tool", "tool_call_id": "a", "content": "hot"}
 
 
 async def test_openai_gives_back_wrong_arguments_in_a_form_that_servers_accept() -> None:
     async with served() as (server, model):
-        await answer(model, (*HELLO, Said("assistant", "", (Call("a", "lookup", '{"query": '),))))
-    function = server.requests[0]["messages"][-1]["tool_calls"][0]["function"]
+        await answer(
+            model, (*HELLO, Said("assistant", "", (Call("a", "lookup", '{"query": '),)), Said("tool", "", call_id="a"))
+        )
+    function = server.requests[0]["messages"][-2]["tool_calls"][0]["function"]
     assert function["arguments"] == '{"not_an_object": "{\\"query\\": "}'
 
 
@@ -192,7 +194,7 @@ async def test_openai_says_where_nobody_answers(monkeypatch: pytest.MonkeyPatch)
 
 
 async def test_openai_takes_url_and_key_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with ScriptedServer() as server:
+    async with ScriptedServer(strict=True) as server:
         monkeypatch.setenv("OPENAI_BASE_URL", server.url)
         monkeypatch.delenv("OPENAI_API_KEY", raising=False)  # one's own server needs none
         model = Model("any").open()

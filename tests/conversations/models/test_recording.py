@@ -48,7 +48,11 @@ def test_replay_answers_in_virtual_time_as_recorded(tmp_path: Path) -> None:
 
 async def test_replay_needs_no_server_and_the_file_has_no_key(tmp_path: Path) -> None:
     file = tmp_path / "said.jsonl"
-    said = (*HELLO, Said("tool", f"OPENAI_API_KEY={KEY}", call_id="a"))
+    said = (
+        *HELLO,
+        Said("assistant", "", (Call("a", "env", "{}"),)),
+        Said("tool", f"OPENAI_API_KEY={KEY}", call_id="a"),
+    )
     async with served(lambda messages, tools: f"{len(messages)}: {KEY}", record=file) as (_, model):
         first = await answer(model)
         await answer(model, said)

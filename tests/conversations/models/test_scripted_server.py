@@ -44,7 +44,8 @@ async def test_scripted_server_repeats_what_it_is_told_and_calls_tools() -> None
         asked = Said("user", 'lookup {"query": "tea"}\nlookup {"query": "milk"}')
         calls = [piece for piece in await answer(model, [asked], [LOOKUP]) if isinstance(piece, Call)]
         assert [call.arguments for call in calls] == ['{"query": "tea"}', '{"query": "milk"}']
-        told = await answer(model, [asked, Said("assistant", "", tuple(calls)), Said("tool", "hot", call_id="call_1")])
+        results = [Said("tool", "hot", call_id=call.id) for call in calls]
+        told = await answer(model, [asked, Said("assistant", "", tuple(calls)), *results])
         assert "".join(piece for piece in told if isinstance(piece, str)) == "The tool said: hot"
 
 

@@ -198,7 +198,7 @@ class Brief(Agent):
 
 
 async def test_the_shorter_limit_of_tokens_counts() -> None:
-    async with ScriptedServer() as server:
+    async with ScriptedServer(strict=True) as server:
         for own, sent in ((0, 7), (5, 5), (9, 7)):
             model = Model("any", url=server.url, longest=own)
             async with Node("memory://longest", agents={"model": model, "brief": Brief()}) as node:
