@@ -6,7 +6,7 @@ import sys
 import numpy as np
 import pytest
 from scipy.sparse import csr_array
-from sklearn.linear_model import LogisticRegression, Perceptron, SGDClassifier, SGDRegressor
+from sklearn.linear_model import LogisticRegression, LogisticRegressionCV, Perceptron, SGDClassifier, SGDRegressor
 from sklearn.naive_bayes import GaussianNB
 from sklearn.neural_network import MLPClassifier, MLPRegressor
 
@@ -41,9 +41,11 @@ def federated(learners, start, rounds, **plan):
         SGDClassifier(random_state=1),
         SGDClassifier(random_state=1, penalty=None, learning_rate="pa1", eta0=1.0),  # passive aggressive
         Perceptron(random_state=1),
+        LogisticRegression(),
+        LogisticRegression(solver="saga", class_weight="balanced", random_state=1),
         MLPClassifier((8,), random_state=1, solver="sgd", learning_rate_init=0.1),
     ],
-    ids=["sgd", "passive-aggressive", "perceptron", "layers"],
+    ids=["sgd", "passive-aggressive", "perceptron", "logistic", "logistic-balanced", "layers"],
 )
 def test_classifiers_learn_labels_that_only_others_have(model):
     parts = [places(20, [0, 1]), places(21, [2]), places(22, [3, 0])]
@@ -85,6 +87,26 @@ def test_one_learner_alone_learns_as_the_model_does(model, kind):
         assert np.allclose(one, two, rtol=1e-5)
 
 
+@pytest.mark.parametrize("kind", [np.float32, csr_array])
+@pytest.mark.parametrize("labels", [[0, 1], [0, 1, 2]])
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {},
+        {"class_weight": "balanced"},
+        {"class_weight": {"east": 3.0}, "fit_intercept": False},
+        {"l1_ratio": 0.5, "solver": "saga", "max_iter": 10_000, "random_state": 1},
+    ],
+)
+def test_logistic_regression_alone_reaches_the_optimum_of_scikit_learn(kind, labels, settings):
+    x, y = places(20, [0, *labels])
+    model = LogisticRegression(tol=1e-7, C=0.1, **settings)
+    learner = SklearnLearner(model, kind(x), y, classes=LABELS[labels])
+    _, weights = federated([learner], get_weights(prepared(model, 2, LABELS[labels])), 3, epochs=4, mu=0.0)
+    for found, optimum in zip(weights, get_weights(model.fit(x, y)), strict=True):
+        assert found == pytest.approx(optimum, abs=0.005)
+
+
 def test_learner_takes_a_fitted_model_and_data_of_another_type():
     x, y = places(20, [0, 1])
     fitted = SGDClassifier(random_state=1).fit(x, y)
@@ -110,7 +132,8 @@ def test_learner_stops_when_its_result_is_not_wanted():
     ("wrong", "said"),
     [
         (lambda: prepared(GaussianNB(), 2, [0, 1]), r"GaussianNB can't be averaged: use one of SGDClassifier, .*MLPC"),
-        (lambda: get_weights(LogisticRegression()), "LogisticRegression can't be averaged: use one of"),
+        (lambda: prepared(LogisticRegressionCV(), 2, [0, 1]), "Use LogisticRegression with a fixed C"),
+        (lambda: prepared(LogisticRegression(), 2), r"name all labels.*classes="),
         (lambda: prepared(SGDClassifier(average=True), 2, [0, 1]), "leave average out"),
         (lambda: get_weights(SGDClassifier()), r"no weights yet: use prepared"),
         (lambda: set_weights(prepared(SGDRegressor(), 2), [np.zeros(3), np.zeros(1)]), r"shapes \[\(2,\), \(1,\)\]"),

@@ -9,7 +9,9 @@ from . import pytorch, scikit
 
 
 def get_weights(model: Any) -> list[Array]:
-    """A copy of a model's weights. Raises `ConfigurationError` for a model whose weights can't be averaged.
+    """Copy a model's weights into a `NamedWeights` list, which knows the name and the kind of each array.
+
+    Raises `ConfigurationError` for a model whose weights cannot be averaged.
 
     Args:
         model: a `torch.nn.Module`, or a model of scikit-learn that is fitted or `prepared`.
@@ -18,7 +20,9 @@ def get_weights(model: Any) -> list[Array]:
 
 
 def set_weights(model: Any, weights: Weights) -> None:
-    """Gives a model these weights, and keeps its types and devices. Raises `ConfigurationError` if they don't fit.
+    """Load weights into a model, which keeps its types and devices. Arrays that have names are matched by name.
+
+    Raises `ConfigurationError` if the weights do not fit.
 
     Args:
         model: as for `get_weights`.
