@@ -45,14 +45,8 @@ def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) ->
     The arguments and errors are those of `epsilon`. One round without noise makes the result infinite.
     """
     _, delta, _ = _checked(0.0, delta, 0)
-    groups: list[tuple[float, float, int]] = []
-    for sigma, sample, rounds in releases:
-        sample, _, rounds = _checked(sample, delta, rounds)
-        sigma = number("epsilon: sigma", sigma)
-        if not sigma >= 0:
-            raise ConfigurationError(f"epsilon: sigma={shown(sigma)}: use a number from 0")
-        if rounds and sample:
-            groups.append((sigma, sample, rounds))
+    checked = [(_checked_sigma(sigma), *_checked(sample, delta, rounds)) for sigma, sample, rounds in releases]
+    groups = [(sigma, sample, rounds) for sigma, sample, _, rounds in checked if rounds and sample]
     if not groups:
         return 0.0
     if not all(sigma for sigma, _, _ in groups):
@@ -99,3 +93,10 @@ def _checked(sample: float, delta: float, rounds: int) -> tuple[float, float, in
     if rounds < 0:
         raise ConfigurationError(f"epsilon: rounds={shown(rounds)}: use a whole number from 0")
     return sample, delta, rounds
+
+
+def _checked_sigma(sigma: float) -> float:
+    sigma = number("epsilon: sigma", sigma)
+    if not sigma >= 0:
+        raise ConfigurationError(f"epsilon: sigma={shown(sigma)}: use a number from 0")
+    return sigma
