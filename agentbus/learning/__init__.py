@@ -1,7 +1,8 @@
-"""Learning where the data is: many learners train one model with a coordinator, or among themselves.
+"""Federated learning: many learners train one model with a coordinator, or among themselves.
 
-* write learners: `Learner`, `Plan`, `Update`
-* with a coordinator: `Federation`; its rounds are `Done`
+* write learners: `Learner`, `Plan`, `Update`, `NamedWeights`
+* with a coordinator: `Federation`; its results are `Done`, `Evaluated` and `Evaluation`
+* saved runs: `list_runs`, `drop_run`, `SavedRun`
 * among peers: `Gossip`, over a graph: `ring`, `exponential`, `complete`, `links`
 * rules that combine updates: `mean`, `median`, `trimmed_mean`, `multi_krum`, `clipped`; then `momentum`, `adam`
 * smaller answers: `top_k`, `eight_bit`
@@ -19,11 +20,13 @@ try:
 except ModuleNotFoundError:
     raise ConfigurationError("learning needs numpy: pip install 'agentbus-network[learning]'") from None
 
+from ._layout import NamedWeights
+from ._saved_runs import SavedRun, drop_run, list_runs
 from .compression import eight_bit, top_k
 from .federation import Federation
 from .gossiping import Gossip, complete, exponential, links, ring
 from .learner import Learner
-from .model import Done, Plan, Update
+from .model import Done, Evaluated, Evaluation, Plan, Update
 from .privacy.homomorphic import homomorphic
 from .privacy.masks import masks
 from .privacy.noise import noise
@@ -35,20 +38,26 @@ from .weights import Weights
 
 __all__ = [
     "Done",
+    "Evaluated",
+    "Evaluation",
     "Federation",
     "Gossip",
     "Learner",
+    "NamedWeights",
     "Plan",
+    "SavedRun",
     "Update",
     "Weights",
     "adam",
     "clipped",
     "complete",
+    "drop_run",
     "eight_bit",
     "epsilon",
     "exponential",
     "homomorphic",
     "links",
+    "list_runs",
     "masks",
     "mean",
     "median",

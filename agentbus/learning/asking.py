@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from functools import cache
+from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders, NotConnected, Refused
-from .codec import Freight, LearnReply, LearnRequest, from_weights
+from ._layout import Kind, Layout
+from .codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
 from .freight import PIECE, Depot
 from .model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
 from .round import Round, Terms
@@ -45,6 +48,40 @@ class Heard(NamedTuple):
     details: dict[str, str]
 
 
+class _Parcel:
+    """Arrays for the learners. They are packed when the first learner needs them."""
+
+    def __init__(self, depot: Depot, weights: Weights) -> None:
+        self._depot = depot
+        self._weights = weights
+        self._freight: Freight | None = None
+        self.large = sum(each.nbytes for each in weights) > PIECE
+
+    def added_to(self, request: LearnRequest) -> LearnRequest:
+        """Return a copy of the request with the arrays, or with the place where a learner fetches them."""
+        full = LearnRequest(weights=from_weights(self._weights))
+        full.MergeFrom(request)
+        if self.large:
+            self._freight = self._freight or self._depot.offer(packed(self._weights))
+            full.freight.CopyFrom(self._freight)
+        else:
+            full.weights.data = bytes(packed(self._weights))
+        return full
+
+    def withdraw(self) -> None:
+        if self._freight is not None:
+            self._depot.withdraw(self._freight)
+            self._freight = None
+
+
+class _Question(NamedTuple):
+    """One request for many learners, without the weights and with them."""
+
+    bare: LearnRequest
+    full: Callable[[], LearnRequest]
+    large: bool
+
+
 class Asker:
     """Asks the learners of one run, and knows which weights each of them has.
 
@@ -55,10 +92,11 @@ class Asker:
 
     def __init__(self, node: Node, about: LearnRequest) -> None:
         self._node = node
-        self._bare = about
-        self._full = about
+        self._about = about
         self._depot = node.bus.shared(Depot)
-        self._freight: Freight | None = None
+        self._whole = self._shared = _Parcel(self._depot, [])
+        self._layout = Layout((), (), ())
+        self._set_up = LearnRequest()
         self._have: dict[str, int] = {}
         self._open: dict[str, asyncio.Task[Told]] = {}
         self._moved_s: dict[str, float] = {}
@@ -69,24 +107,26 @@ class Asker:
         if name in self._open and self._moved_s[name] < since_s:
             self._open[name].cancel()
 
-    def load(self, weights: Weights, version: int) -> None:
-        """From now on the requests are about these weights, which that round has made."""
+    def load(self, weights: Weights, version: int, layout: Layout | None = None, frozen_hash: bytes = b"") -> None:
+        """From now on the requests are about this model, which that round has made.
+
+        Args:
+            layout: the layout of `weights`; by default, the layout that `weights` have.
+            frozen_hash: the hash of the frozen arrays.
+        """
         self.close()
-        self._bare.version = version
-        self._full = LearnRequest(weights=from_weights(weights))
-        self._full.MergeFrom(self._bare)
-        data = packed(weights)
-        if len(data) > PIECE:
-            self._freight = self._depot.offer(data)
-            self._full.freight.CopyFrom(self._freight)
-        else:
-            self._full.weights.data = bytes(data)
+        self._about.version = version
+        layout = layout or Layout.of(weights)
+        if layout != self._layout or frozen_hash != self._set_up.frozen_hash:
+            self._layout, self._set_up, self._have = layout, _set_up(self._about, layout, frozen_hash), {}
+        self._whole = self._shared = _Parcel(self._depot, weights)
+        if len(layout.shared) < len(weights):
+            self._shared = _Parcel(self._depot, layout.pick(weights))
 
     def close(self) -> None:
         """Keeps no weights for learners any more."""
-        if self._freight is not None:
-            self._depot.withdraw(self._freight)
-            self._freight = None
+        self._whole.withdraw()
+        self._shared.withdraw()
 
     async def ask(
         self,
@@ -98,6 +138,7 @@ class Asker:
         *,
         fits: bool = False,
         scheme: str = "",
+        whole: Collection[str] = (),
     ) -> Heard:
         """Asks several learners at once. See `Round` for the end. Who has not answered by then hears that the answer is
         not wanted any more.
@@ -110,10 +151,11 @@ class Asker:
             terms: when it ends.
             fits: whether they train in a step of a scheme.
             scheme: in the first step of a scheme, its kind.
+            whole: the learners that receive and return the whole model, as learners of version 0.1 do.
         """
-        for request in (self._bare, self._full):
-            request.round, request.kind = number, kind  # pyright: ignore[reportAttributeAccessIssue]
-            request.fits, request.scheme = fits, scheme
+        about = LearnRequest(round=number, kind=kind, fits=fits, scheme=scheme)  # pyright: ignore[reportArgumentType]
+        about.MergeFrom(self._about)
+        usual, outdated = self._questions(about)
         loop = asyncio.get_running_loop()
         course = Round(steps, terms, loop.time())
         heard = Heard({}, {}, {})
@@ -121,7 +163,8 @@ class Asker:
 
         def begin(name: str) -> asyncio.Task[Told]:
             left_s = max(LEAST_S, course.ends_s - loop.time())
-            task = loop.create_task(self._one(name, steps[name], left_s), name=f"ask the learner {name}")
+            asking = self._one(name, outdated if name in whole else usual, steps[name], left_s)
+            task = loop.create_task(asking, name=f"ask the learner {name}")
             asked[task], self._open[name], self._moved_s[name] = name, task, loop.time()
             return task
 
@@ -153,29 +196,74 @@ class Asker:
         heard.outcomes.update(course.outcomes)
         return heard
 
-    async def _one(self, name: str, step: bytes, timeout_s: float) -> Told:
+    def _questions(self, about: LearnRequest) -> tuple[_Question, _Question]:
+        """Return the request with the shared arrays, and the request with the whole model."""
+        if about.kind in (DESCRIBE, RECALL):  # these requests need no model
+            return (_Question(about, lambda: about, large=False),) * 2
+        keyed = LearnRequest(layout_key=self._set_up.layout_key)
+        keyed.MergeFrom(about)
+        if not all_trained(self._layout):
+            about.compression = ""  # a learner without the layout would also compress statistics and counters
+        return (
+            _Question(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large),
+            _Question(about, cache(lambda: self._whole.added_to(about)), self._whole.large),
+        )
+
+    async def _one(self, name: str, question: _Question, step: bytes, timeout_s: float) -> Told:
         loop = asyncio.get_running_loop()
 
         def moved() -> None:
             self._moved_s[name] = loop.time()
 
-        async def request(message: LearnRequest) -> LearnReply:
+        async def request(message: LearnRequest, step: bytes = b"") -> LearnReply:
             moved()
             found = await self._node.request(_with(message, step), LearnReply, to=name, timeout_s=timeout_s)
             moved()
             return found
 
-        version = self._bare.version
-        reply = None
-        if self._have.get(name) == version or self._freight is not None:  # a busy learner needs no large weights
-            reply = await request(self._bare)
-        if reply is None or reply.lacks_weights:
-            reply = await request(self._full)
-            self._have[name] = version
+        version, have = question.bare.version, self._have.get(name)
+        # A busy learner needs no large weights, and a new learner needs the layout first.
+        bare_first = have == version or question.large or (have is None and bool(question.bare.layout_key))
+        reply = await request(question.bare if bare_first else question.full(), step)
+        if reply.lacks_layout:
+            prepared = await request(self._set_up)
+            if prepared.other_frozen_arrays:
+                self._node.log.warning(
+                    "the frozen arrays of a learner differ from the coordinator's, so they are sent to it once",
+                    federation=self._about.federation,
+                    learner=name,
+                )
+            if prepared.lacks_weights:
+                await request(self._whole.added_to(self._set_up))
+        if reply.lacks_layout or reply.lacks_weights:
+            reply = await request(question.full(), step)
+        if reply.lacks_layout:
+            raise Busy(f"{name!r} was restarted during the round")
+        self._have[name] = version
         if reply.HasField("freight"):
             async with asyncio.timeout(timeout_s):
                 return Told(reply, await self._depot.fetch(reply.freight, self._node.port, moved))
         return Told(reply, reply.weights.data or reply.change or reply.step)
+
+
+def all_trained(layout: Layout) -> bool:
+    """Return whether every array is trained, so that learners of version 0.1 treat the model correctly."""
+    return all(kind is Kind.TRAINED for kind in layout.kinds)
+
+
+def _set_up(about: LearnRequest, layout: Layout, frozen_hash: bytes) -> LearnRequest:
+    """Return the request that prepares a learner. A plain list needs none, because its types determine its layout."""
+    if not layout.names and len(layout.shared) == len(layout.forms):
+        return LearnRequest()
+    text = layout.to_json()
+    return LearnRequest(
+        federation=about.federation,
+        training=about.training,
+        kind=PREPARE,
+        layout=text,
+        frozen_hash=frozen_hash,
+        layout_key=sha256(f"{about.training} {text}".encode() + frozen_hash).digest()[:16],
+    )
 
 
 def _with(request: LearnRequest, step: bytes) -> LearnRequest:
@@ -185,6 +273,11 @@ def _with(request: LearnRequest, step: bytes) -> LearnRequest:
     own.CopyFrom(request)
     own.step = step
     return own
+
+
+def accept(_name: str, _told: Told) -> tuple[str, str]:
+    """A `Judge` that counts every reply."""
+    return COUNTED, ""
 
 
 def _fate(error: BaseException) -> tuple[str, str]:

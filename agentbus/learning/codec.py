@@ -8,9 +8,12 @@ from typing import Any, cast
 
 from ..errors import ConfigurationError
 from ..wire.v1.learning_pb2 import (
+    LEARN_KIND_DESCRIBE,
     LEARN_KIND_EVALUATE,
     LEARN_KIND_FIT,
     LEARN_KIND_HIDE,
+    LEARN_KIND_PREPARE,
+    LEARN_KIND_RECALL,
     ArrayForm,
     Freight,
     FreightRequest,
@@ -19,10 +22,13 @@ from ..wire.v1.learning_pb2 import (
     LearnReply,
     LearnRequest,
     ModelWeights,
+    PrivacyOffer,
 )
+from .privacy._policy import Offer
 from .weights import Array, Bytes, Form, Forms, Weights, forms, unpack
 
 __all__ = [
+    "DESCRIBE",
     "EVALUATE",
     "FIT",
     "Freight",
@@ -33,13 +39,28 @@ __all__ = [
     "LearnerHere",
     "LearnersQuery",
     "ModelWeights",
+    "PREPARE",
+    "RECALL",
+    "from_offer",
     "from_plan",
     "from_weights",
+    "to_offer",
     "to_plan",
     "to_weights",
 ]
 
 FIT, EVALUATE, HIDE = LEARN_KIND_FIT, LEARN_KIND_EVALUATE, LEARN_KIND_HIDE
+PREPARE, DESCRIBE, RECALL = LEARN_KIND_PREPARE, LEARN_KIND_DESCRIBE, LEARN_KIND_RECALL
+
+
+def from_offer(offer: Offer) -> PrivacyOffer:
+    """Encode the privacy that a coordinator offers."""
+    return PrivacyOffer(scheme=offer.scheme, threshold=offer.threshold, sigma=offer.sigma, clip=offer.clip)
+
+
+def to_offer(message: PrivacyOffer) -> Offer:
+    """Decode the privacy that a coordinator offers."""
+    return Offer(message.scheme, message.threshold, message.sigma, message.clip)
 
 
 def from_weights(weights: Weights) -> ModelWeights:

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
-from .asking import Asker, Told
+from ._layout import Layout
+from .asking import Asker, Told, accept, all_trained
 from .codec import FIT, HIDE, to_weights
-from .compression import Compression
-from .model import COUNTED, DIED, LATE, REFUSED, Done
+from .compression import Compression, for_layout
+from .model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
 from .privacy import Scheme
+from .privacy.masks import Masks
 from .privacy.noise import Noise
 from .round import Terms
-from .rules import Combined, Rule, mean
-from .weights import Forms, Vector, fault, flat
+from .rules import Combined, Rule, combine, mean
+from .weights import Forms, Vector, Weights, fault, flat
 
 LARGE = 1 << 20
 """Bytes of weights that would hold up the event loop: the updates are combined in a thread."""
@@ -29,10 +31,14 @@ class Begun(NamedTuple):
     Attributes:
         number: that of the round.
         names: the learners that were drawn for it.
-        expected: how many are drawn on average.
-        at: the weights.
-        forms: those of their arrays.
+        expected: the divisor of a sum with noise.
+        at: the vector of the shared arrays.
+        forms: the types and shapes of the shared arrays.
         keys: the learners' identities, if there are some. Each has one vote.
+        layout: the layout of the model.
+        weights: the whole model.
+        outdated: the learners of version 0.1, which receive and return the whole model.
+        may_be_empty: whether a round without updates still makes new weights, from the noise alone.
     """
 
     number: int
@@ -41,6 +47,10 @@ class Begun(NamedTuple):
     at: Vector
     forms: Forms
     keys: Mapping[str, bytes]
+    layout: Layout = Layout((), (), ())
+    weights: Weights = ()
+    outdated: Collection[str] = ()
+    may_be_empty: bool = False
 
 
 @dataclass(slots=True)
@@ -53,6 +63,7 @@ class Collected:
         metrics: the means of the learners' metrics.
         details: more about those that do not count.
         failure: why there are no new weights, if that is not each learner's own fault.
+        thawed: the positions of frozen arrays that training has changed. The round must then be repeated.
     """
 
     vector: Vector | None
@@ -60,6 +71,7 @@ class Collected:
     metrics: Mapping[str, float] = field(default_factory=dict[str, float])
     details: dict[str, str] = field(default_factory=dict[str, str])
     failure: str = ""
+    thawed: Collection[int] = ()
 
     @property
     def left_out(self) -> dict[str, str]:
@@ -85,8 +97,9 @@ class Collected:
             counted=counted,
             left_out=self.left_out,
             metrics=self.metrics,
-            evaluation=evaluation,
+            evaluation=dict(evaluation),
             details=self.details,
+            evaluations=evaluation.evaluations if isinstance(evaluation, Evaluated) else {},
         )
 
 
@@ -114,22 +127,27 @@ class Open:
     async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
         """See `Collecting`."""
         updates: dict[str, Vector] = {}
+        thawed: set[int] = set()
 
         def judge(name: str, told: Told) -> tuple[str, str]:
             try:
-                found = self._read(told, begun)
+                found = self._read(told, begun, name in begun.outdated)
             except ValueError as error:
                 return REFUSED, f"its answer can't be read: {error}"
             if isinstance(found, str):
                 return found, ""
-            updates[name] = found
+            if isinstance(found, list):
+                thawed.update(found)
+            else:
+                updates[name] = found
             return COUNTED, ""
 
-        heard = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms)
+        heard = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated)
         names = sorted(heard.replies)
-        if not names and begun.names:
-            return Collected(None, heard.outcomes, details=heard.details)
-        voters = list(_voters(names, begun.keys))
+        if thawed or not (names or begun.may_be_empty):
+            return Collected(None, heard.outcomes, details=heard.details, thawed=thawed)
+        # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
+        voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
         samples = {name: max(1, heard.replies[name].reply.samples) for name in names}
         rule = self._rule.expecting(begun.expected) if isinstance(self._rule, Noise) else self._rule
 
@@ -137,7 +155,9 @@ class Open:
             votes = [
                 _vote([updates[each] for each in some], [samples[each] for each in some], begun.at) for some in voters
             ]
-            return rule(votes, [sum(samples[each] for each in some) for some in voters], begun.at)
+            return combine(
+                rule, votes, [sum(samples[each] for each in some) for some in voters], begun.at, begun.layout
+            )
 
         vector, refused = await asyncio.to_thread(combined) if begun.at.nbytes > LARGE else combined()
         for name, why in ((name, why) for index, why in refused.items() for name in voters[index]):
@@ -146,43 +166,79 @@ class Open:
             del heard.replies[name]
         return Collected(vector, heard.outcomes, means(heard.replies), heard.details)
 
-    def _read(self, told: Told, begun: Begun) -> Vector | str:
-        """The new weights of an answer, or what is wrong with them."""
-        if self._compress is not None:
-            change = self._compress.decode(bytes(told.data), begun.at.size)
-            return begun.at + change if np.isfinite(change).all() else "not finite"
+    def _read(self, told: Told, begun: Begun, outdated: bool) -> Vector | list[int] | str:
+        """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
+        layout = begun.layout
+        if told.reply.thawed:
+            if not set(told.reply.thawed) <= set(layout.frozen):
+                raise ValueError("it lists arrays that are not frozen")
+            return list(told.reply.thawed)
+        if self._compress is not None and (not outdated or all_trained(layout)):
+            change = for_layout(self._compress, layout).decode(bytes(told.data), begun.at.size)
+            return begun.at + change if np.isfinite(change).all() else NOT_FINITE
         weights = to_weights(told.reply.weights, told.data)
+        if outdated:
+            return fault(weights, layout.forms) or layout.changed(begun.weights, weights) or layout.vector(weights)
         return fault(weights, begun.forms) or flat(weights)
 
 
 class Hidden:
-    """The coordinator sees the sum of the updates only."""
+    """The coordinator sees the sum of the updates only.
+
+    Args:
+        scheme: hides the updates.
+        noise: is added to the sum. The learners then clip their own updates.
+    """
 
     compression = ""
 
-    def __init__(self, scheme: Scheme) -> None:
+    def __init__(self, scheme: Scheme, noise: Noise | None = None) -> None:
         self._scheme = scheme
+        self._noise = noise
 
     async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
         """See `Collecting`."""
+        outdated = [name for name in begun.names if name in begun.outdated]
+        if outdated and self._noise is not None:
+            found = await self._sum(asker, begun._replace(names=sorted(set(begun.names) - set(outdated))), terms)
+            found.outcomes |= dict.fromkeys(outdated, REFUSED)
+            found.details |= dict.fromkeys(outdated, "it cannot clip its update. Upgrade agentbus on its node")
+            return found
+        if not outdated or not begun.layout.frozen:
+            return await self._sum(asker, begun, terms)
+        # All vectors of a sum have the same size, so every learner uses the whole model in this round.
+        whole = begun.layout.whole()
+        found = await self._sum(asker, begun._replace(at=whole.vector(begun.weights), outdated=begun.names), terms)
+        if found.vector is not None:
+            weights = whole.model(found.vector, begun.weights)
+            found.thawed = begun.layout.changed(begun.weights, weights)
+            found.vector = None if found.thawed else begun.layout.convert(found.vector, whole)
+        return found
+
+    async def _sum(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
         outcomes: dict[str, str] = dict.fromkeys(begun.names, "")
+        scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
         try:
-            server = self._scheme.server(begun.names, begun.at.size)
+            server = scheme.server(begun.names, begun.at.size)
         except ValueError as error:
             return Collected(None, outcomes, failure=str(error))
         details: dict[str, str] = {}
         fitted: Mapping[str, Told] = {}
-        kind = self._scheme.kind
+        kind = scheme.kind
+        # The training step must not end before enough learners for the scheme have replied.
+        enough = terms.enough and max(terms.enough, getattr(scheme, "threshold", 2))
         while (messages := server.ask()) is not None:
-            step = terms if server.fits else terms._replace(enough=None)
+            step = terms._replace(enough=enough if server.fits else None)
             heard = await asker.ask(
-                messages, begun.number, HIDE, lambda _, __: (COUNTED, ""), step, fits=server.fits, scheme=kind
+                messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind, whole=begun.outdated
             )
             kind = ""
             if server.fits:
                 fitted = heard.replies
             outcomes |= {name: outcome for name, outcome in heard.outcomes.items() if outcome != COUNTED}
             details |= heard.details
+            if thawed := {at for told in heard.replies.values() for at in told.reply.thawed} & set(begun.layout.frozen):
+                return Collected(None, outcomes, details=details, thawed=thawed)
             try:
                 server.take({name: bytes(told.data) for name, told in heard.replies.items()})
             except ValueError as error:
@@ -193,7 +249,10 @@ class Hidden:
             details.setdefault(name, why)
         outcomes |= dict.fromkeys(server.counted, COUNTED)
         replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
-        return Collected(begun.at + total / samples, outcomes, means(replies), details)
+        if self._noise is None:
+            return Collected(begun.at + total / samples, outcomes, means(replies), details)
+        vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
+        return Collected(vector, outcomes, means(replies), details)
 
 
 def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:

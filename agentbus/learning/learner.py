@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from ..agents.agent import Agent
 from ..agents.behaviors import rpc
 from ..agents.context import Context
-from ..errors import Refused
+from ..errors import ConfigurationError, DefinitionError, Refused
 from .codec import LearnerHere, LearnersQuery, LearnReply, LearnRequest
 from .desk import Desk
 from .model import Plan, Update
+from .privacy._policy import Policy, Privacy
 from .weights import Weights
 
 
@@ -23,12 +24,23 @@ class Learner(Agent):
 
     Attributes:
         federation: the name of the training that it belongs to. Trainings in one realm do not mix.
+        requires: the least privacy that this learner accepts, such as ``masks(threshold=3)``. It takes the same values
+            as ``Federation(privacy=...)``. The learner neither trains nor evaluates in a round that offers less.
         takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
     """
 
     named_after_node: ClassVar[bool] = True
     federation: str = "default"
+    requires: Privacy | None = None
     takes_s: float = 0.0
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        if not isinstance(cls.requires, property):
+            try:
+                Policy.of(cls.requires, f"{cls.__qualname__}.requires")
+            except ConfigurationError as error:
+                raise DefinitionError(str(error)) from None
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
         """Trains the weights on this learner's data, and returns the new ones. The arrays are yours to change."""
@@ -37,8 +49,19 @@ class Learner(Agent):
         )
 
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
-        """Numbers that say how good the weights are on this learner's data, such as ``{"loss": 0.3}``."""
+        """Return the metrics of the weights on this learner's data, such as ``{"loss": 0.3}``.
+
+        The key ``samples`` is not a metric. It gives the number of examples, which is this learner's weight in the
+        means. Without that key, the samples of the learner's last training count.
+        """
         raise NotImplementedError(f"{type(self).__name__} does not evaluate: write def evaluate(self, weights, plan)")
+
+    def local_weights(self) -> Weights | None:
+        """Return this learner's own copy of the model, as `get_weights` does, or None if the learner has no copy.
+
+        A learner without a copy receives the frozen arrays once from the coordinator.
+        """
+        return None
 
     @rpc(LearnersQuery, LearnerHere)
     async def answer_roll_call(self, query: LearnersQuery, ctx: Context) -> LearnerHere:
@@ -50,6 +73,8 @@ class Learner(Agent):
             epoch=ctx.epoch,
             evaluates=evaluates,
             works=ctx.working > 0 or self._desk().fetches,
+            knows_layouts=True,
+            has_model=type(self).local_weights is not Learner.local_weights,
         )
 
     @rpc(LearnRequest, LearnReply, concurrency=16)
@@ -60,4 +85,5 @@ class Learner(Agent):
         return await self._desk().answer(request, ctx)
 
     def _desk(self) -> Desk:
-        return vars(self).setdefault("__desk__", Desk(self))
+        state = vars(self)
+        return state.get("__desk__") or state.setdefault("__desk__", Desk(self))

@@ -68,6 +68,44 @@ class Update:
     metrics: Mapping[str, float] = field(default_factory=dict[str, float])
 
 
+@dataclass(frozen=True, slots=True)
+class Evaluation:
+    """One learner's evaluation of a model.
+
+    Attributes:
+        outcome: ``"counted"``, ``"refused"``, ``"late"`` or ``"died"``.
+        metrics: the numbers that `Learner.evaluate` returned; empty unless the outcome is ``"counted"``.
+        samples: the weight of this learner in the means.
+        detail: the reason for the outcome, if it is known, such as the error that `Learner.evaluate` raised.
+    """
+
+    outcome: str
+    metrics: Mapping[str, float] = field(default_factory=dict[str, float])
+    samples: float = 0
+    detail: str = ""
+
+
+class Evaluated(dict[str, float]):
+    """The result of `Federation.evaluate`: a dictionary with the mean of each metric, weighted by samples.
+
+    Attributes:
+        evaluations: each learner's outcome and metrics, by name.
+    """
+
+    def __init__(self, evaluations: Mapping[str, Evaluation]) -> None:
+        weighted = [each for each in evaluations.values() if each.samples]
+        for metric in sorted({metric for each in weighted for metric in each.metrics}):
+            having = [each for each in weighted if metric in each.metrics]
+            total = sum(each.metrics[metric] * each.samples for each in having)
+            self[metric] = total / sum(each.samples for each in having)
+        self.evaluations = evaluations
+
+    @property
+    def evaluation(self) -> Mapping[str, float]:
+        """The means under the name that `Done` uses, so that an `until` function also accepts this result."""
+        return dict(self)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Done:
     """A round that is over.
@@ -77,8 +115,10 @@ class Done:
         counted: the learners whose updates are in the new weights, by name.
         left_out: the others, and why: ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``.
         metrics: the means of the learners' metrics, by their samples if these are not hidden.
-        evaluation: the means of what `Learner.evaluate` says of the new weights; empty if no learner has that method.
-        details: more about those that were left out, where something is known.
+        evaluation: the means of the metrics that `Learner.evaluate` returned for the new weights, weighted by samples;
+            empty if no learner has evaluated them.
+        details: the reason why a learner was left out, if it is known.
+        evaluations: the outcome and the metrics of each learner that has an `evaluate` method, by name.
     """
 
     number: int
@@ -87,3 +127,4 @@ class Done:
     metrics: Mapping[str, float] = field(default_factory=dict[str, float])
     evaluation: Mapping[str, float] = field(default_factory=dict[str, float])
     details: Mapping[str, str] = field(default_factory=dict[str, str])
+    evaluations: Mapping[str, Evaluation] = field(default_factory=dict[str, Evaluation])

@@ -141,7 +141,7 @@ def test_learners_that_are_too_slow_are_an_error_that_says_what_to_raise():
     in_simulation({"a": Adds(1, takes_s=100.0)}, work, deadline_s=5.0)
 
 
-def test_masks_hide_the_samples_from_evaluations_too():
+def test_masked_evaluation_is_the_mean_by_samples():
     async def work(_, federation):
         return [done.evaluation["own"] async for done in federation.rounds(1)]
 
@@ -149,7 +149,7 @@ def test_masks_hide_the_samples_from_evaluations_too():
         def evaluate(self, weights, plan):
             return {"own": self.number}
 
-    assert in_simulation({"a": Tells(1), "b": Tells(3)}, work, privacy=masks(threshold=2)) == [2.0]
+    assert in_simulation({"a": Tells(1), "b": Tells(3)}, work, privacy=masks(threshold=2)) == [2.5]
 
 
 def test_learner_can_not_pass_a_refusal_for_an_update():

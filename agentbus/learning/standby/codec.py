@@ -6,6 +6,9 @@ from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...wire.v1.learning_state_pb2 import LearningState
+from .._identity import Call, Identity
+from .._layout import Layout
+from ..privacy._account import Account, Release
 from ..weights import Form
 from .model import Record
 
@@ -21,6 +24,8 @@ def encode(record: Record) -> bytes:
         weights=record.weights,
         data=record.data,
         content=record.content,
+        identity=record.identity and _from_identity(record.identity),
+        account=record.account and _from_account(record.account),
     ).SerializeToString()
 
 
@@ -28,7 +33,8 @@ def decode(value: bytes, what: str) -> Record:
     """The record of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
     try:
         read = LearningState.FromString(value)
-    except DecodeError:
+        identity = _to_identity(read.identity) if read.HasField("identity") else None
+    except (DecodeError, ValueError):
         raise CheckpointInvalid(f"{what}: it is not the state of a federation") from None
     return Record(
         run=read.run,
@@ -39,4 +45,47 @@ def decode(value: bytes, what: str) -> Record:
         weights=read.weights,
         data=read.data,
         content=read.content,
+        identity=identity,
+        account=_to_account(read.account) if read.HasField("account") else None,
     )
+
+
+def _from_identity(identity: Identity) -> LearningState.Identity:
+    return LearningState.Identity(
+        training=identity.training,
+        start_hash=identity.start_hash,
+        start_layout=identity.start_layout.to_json(),
+        settings=identity.settings,
+        calls=[
+            LearningState.Call(plan_hash=hashed, plan=plan, rounds=rounds) for hashed, plan, rounds in identity.calls
+        ],
+        call_count=identity.call_count,
+        layout="" if identity.layout == identity.start_layout else identity.layout.to_json(),
+        frozen_hash=identity.frozen_hash,
+        rounds=identity.rounds,
+    )
+
+
+def _to_identity(read: LearningState.Identity) -> Identity:
+    start = Layout.from_json(read.start_layout)
+    return Identity(
+        training=read.training,
+        start_hash=read.start_hash,
+        start_layout=start,
+        settings=dict(sorted(read.settings.items())),
+        calls=tuple(Call(each.plan_hash, each.plan, each.rounds) for each in read.calls),
+        call_count=read.call_count,
+        layout=Layout.from_json(read.layout) if read.layout else start,
+        frozen_hash=read.frozen_hash,
+        rounds=read.rounds,
+    )
+
+
+def _from_account(account: Account) -> LearningState.Account:
+    releases = [LearningState.Release(sigma=sigma, sample=sample, count=n) for sigma, sample, n in account.releases]
+    return LearningState.Account(training=account.training, learners=account.learners, releases=releases)
+
+
+def _to_account(read: LearningState.Account) -> Account:
+    releases = tuple(Release(each.sigma, each.sample, each.count) for each in read.releases)
+    return Account(read.training, read.learners, releases)

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import count
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from ...errors import ConfigurationError, Conflict, ContentNotFound, NotConnected, Unauthorized
+from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
 from ...storage import Bucket
 from ...subjects import check_name
 from ...transports.stream_values import default
-from ..weights import pack
+from ..privacy._account import Account, latest
+from ..weights import Weights, pack
+from .codec import encode
 from .large import Numbers
-from .model import Record, Saved, record_of, saved_of
+from .model import Record, Relation, Saved, record_of, saved_of
 from .records import RETRY_S, Records
-from .turn import Turn
+from .turn import CONFIG, Turn
 
 if TYPE_CHECKING:
     from ...runtime.node import Node
@@ -26,9 +29,18 @@ BUCKET = "checkpoints"
 BUCKET_BYTES = default(256 << 20)
 HEAD_BYTES = 16 << 10
 """Room for what stands beside the numbers in a record."""
+RENEWALS = 3
+"""A coordinator that misses so many renewals of its lease is listed as interrupted."""
+OPEN_ATTEMPTS = 3
+"""How often the bucket is opened if the broker does not reply, as during its restart."""
 NEVER = 1 << 62
 """A revision that no key has."""
 _numbers = count(1)
+
+
+async def open_bucket(node: Node) -> Bucket:
+    """Open the bucket that holds the saved runs of a realm."""
+    return await Bucket.open(node.transport, BUCKET, realm=node.subjects.realm, max_bytes=BUCKET_BYTES)
 
 
 class Post:
@@ -39,6 +51,9 @@ class Post:
         node: the coordinator's; it must run when the post is entered. In a realm of identities it must be enrolled for
             an agent of the federation's name.
         name: the federation's.
+
+    Attributes:
+        record: the record that `take` has found or claimed.
     """
 
     def __init__(self, node: Node, name: str) -> None:
@@ -50,6 +65,8 @@ class Post:
         self._turn: Turn | None = None
         self._next: Saved | None = None
         self._saving: asyncio.Task[None] | None = None
+        self._relate: Callable[[Record], Relation] = lambda _: Relation.SAME
+        self.record = Record()
 
     def again(self) -> Post:
         """A new post for the next run here; this one may not be left yet."""
@@ -62,17 +79,24 @@ class Post:
         node, under = self._node, f"{self._name}.learning"
         self._bucket = await self._opened()
         self._records = Records(self._bucket, under, node.log)
+        self._accounts = Records(self._bucket, f"{under}.account", node.log)
+        self._frozen = Records(self._bucket, f"{under}.frozen", node.log)
         self._large = Numbers(node, self._bucket, f"{under}.waits", self._me)
         self._lease = f"{under}.lease"
         return self
 
     async def _opened(self) -> Bucket:
-        node = self._node
+        failures = 0
         while True:
             try:
-                return await Bucket.open(node.transport, BUCKET, realm=node.subjects.realm, max_bytes=BUCKET_BYTES)
+                return await open_bucket(self._node)
             except NotConnected:
-                await asyncio.sleep(RETRY_S)
+                pass
+            except StorageFailed as error:
+                failures += 1
+                if failures == OPEN_ATTEMPTS or not error.retryable:
+                    raise
+            await asyncio.sleep(RETRY_S)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -99,8 +123,12 @@ class Post:
 
     # -- beginning -------------------------------------------------------------------------------------------------
 
-    async def take(self) -> Saved | None:
+    async def take(self, relate: Callable[[Record], Relation] | None = None) -> Saved | None:
         """Waits while another coordinator works. Call it again after a `Conflict`.
+
+        Args:
+            relate: is called with each record before the record is used or claimed, and may raise an error. For a
+                record of a later call, `take` returns the weights without waiting.
 
         Returns:
             None: begin a new run. With `finished`: the run that this coordinator has waited for is over. Else: go on
@@ -111,6 +139,7 @@ class Post:
             ContentNotFound: the weights are on a machine that is not there.
             StorageFull, CheckpointInvalid.
         """
+        self._relate = relate or self._relate
         await self._leave()
         await self._check_permission()
         records = await self._records.read()
@@ -121,11 +150,14 @@ class Post:
         if ended is None:
             self._turn = Turn(self._node, self._bucket, self._lease, self._me)
             ended = await self._turn.come(self._look) or await self._claim(self._turn.token)
+        self.record = ended
         try:
             found = await self._restored(ended)
         except Conflict:  # another one that stood by was sooner
             return await self.take()
-        if found is not None and found.finished:
+        if self._relate(self.record) is Relation.LATER:
+            await self._leave()
+        elif found is not None and found.finished:
             self._seen = ended.run
             await self._leave()
         await self._large.end()
@@ -143,8 +175,13 @@ class Post:
             ) from error
 
     def _ended(self, records: list[Record]) -> Record | None:
-        """The first run that has ended since this coordinator came."""
-        return next((record for record in records if record.finished and record.run > (self._seen or 0)), None)
+        """The first run that has ended since this coordinator came, or that belongs to a later call."""
+        for record in records:
+            if record.run > (self._seen or 0):
+                relation = self._relate(record)
+                if relation is Relation.LATER or (relation is Relation.SAME and record.finished):
+                    return record
+        return None
 
     async def _look(self) -> Record | None:
         records = await self._records.read()
@@ -169,30 +206,109 @@ class Post:
             return mine
 
     async def _restored(self, record: Record) -> Saved | None:
-        if not record.number:
+        if not record.number and not record.forms:
             return None
         try:
             data = await self._records.patiently(lambda: self._large.get(record))
         except ContentNotFound as error:
-            record = await self._go_back(record, error)
+            record = self.record = await self._go_back(record, error)
             data = await self._large.get(record)
-        if not record.finished:
+        if not record.finished and self._relate(record) is not Relation.LATER:
             await self._large.keep(record)
         return saved_of(record, data)
 
     async def _go_back(self, record: Record, error: ContentNotFound) -> Record:
         """Takes up an earlier round, which this store has, when the newest weights are lost with their machine."""
         copy, turn = self._large.copy, self._turn
-        if turn is None or copy.run != record.run:
+        if turn is None or (copy.run, copy.training) != (record.run, record.training):
             error.add_note(
                 f"It has the weights of the federation {self._name!r} after round {record.number}. Start a node on the"
-                " machine that has saved them, or begin anew with another name for the federation."
+                " machine that has saved them."
             )
             raise error
         mine = replace(copy, token=await turn.held())
         await self._records.write(mine)
         self._run = mine.run
         return mine
+
+    async def reopen(self) -> None:
+        """Wait for the lease and claim `record` as unfinished, so that its lost weights can be replaced.
+
+        Raises:
+            Conflict: another coordinator has changed the record meanwhile.
+        """
+        self._turn = self._turn or Turn(self._node, self._bucket, self._lease, self._me)
+        await self._records.write(replace(self.record, token=await self._turn.held(), finished=False))
+        self._run = self.record.run
+
+    async def give_up(self) -> Record | None:
+        """Erase the saved run, and return its last record with the complete account. None means that there was no run.
+
+        Raises:
+            Busy: a coordinator is at work.
+            Unauthorized: as for `take`.
+        """
+        await self._leave()
+        await self._check_permission()
+        turn = self._turn = Turn(self._node, self._bucket, self._lease, self._me)
+        if (holder := await turn.unless_held()) is not None:
+            raise Busy(
+                f"The run of the federation {self._name!r} cannot be given up, because a coordinator on the node "
+                f"{holder.node!r} is at work. Stop that coordinator and its stand-bys first."
+            )
+        found = await self.newest()
+        if found is not None:
+            # The blank record takes the same slot, so that a coordinator that was only paused cannot write again.
+            await self._large.drop(await self._records.write(Record(run=found.run, token=turn.token)))
+            for records in (self._accounts, self._frozen):
+                if await records.read():
+                    await self._large.drop(await records.write(Record(run=1, token=turn.token)))
+        await self._leave()
+        return found
+
+    async def newest(self) -> Record | None:
+        """Return the newest record with the complete account, or None if no run is saved."""
+        records = await self._records.read()
+        if not records or not (records[-1].number or records[-1].identity):
+            return None
+        record = records[-1]
+        return replace(record, account=record.account and await self.account(record.account))
+
+    async def is_held(self) -> bool:
+        """Return whether a coordinator is at work. A living coordinator renews its lease every second."""
+        first = await self._bucket.get(self._lease)
+        for _ in range(round(RENEWALS * CONFIG.renew_s / RETRY_S)):
+            entry = first and await self._bucket.get(self._lease)
+            if first is None or entry is None or entry.revision != first.revision:
+                return entry is not None
+            await asyncio.sleep(RETRY_S)
+        return False
+
+    # -- the privacy account and the frozen arrays -----------------------------------------------------------------
+
+    async def account(self, known: Account) -> Account:
+        """Return the stored account of the same training, if it is more complete than `known`."""
+        return latest(known.training, [known, *(record.account for record in await self._accounts.read())])
+
+    async def save_account(self, account: Account) -> None:
+        """Store the account. Raises `Conflict` if another coordinator has written it since `account` has read it."""
+        assert self._turn is not None
+        await self._accounts.write(Record(run=1, token=self._turn.token, account=account))
+
+    async def frozen(self) -> Weights:
+        """Return the stored frozen arrays. Raises `ContentNotFound` if they are on a machine that is not there."""
+        for record in await self._frozen.read():
+            return saved_of(record, await self._large.get(record)).weights
+        return []
+
+    async def save_frozen(self, arrays: Weights) -> None:
+        """Store the frozen arrays, which the records of the rounds leave out. Raises as `save`."""
+        assert self._turn is not None
+        saved = Saved(0, arrays)
+        data, content = (pack(arrays), "") if self._fits(saved) else (b"", await self._large.put(saved))
+        await self._frozen.read()
+        record = record_of(saved, run=1, token=self._turn.token, data=data, content=content)
+        await self._large.drop(await self._frozen.write(record))
 
     # -- working ---------------------------------------------------------------------------------------------------
 
@@ -206,7 +322,7 @@ class Post:
         """
         if self._turn is None:
             raise ConfigurationError("save: call take() first; only the coordinator at work may save")
-        if sum(each.nbytes for each in saved.arrays) <= self._bucket.max_value - HEAD_BYTES:
+        if self._saving is None and self._fits(saved):
             await self._write(saved, data=pack(saved.arrays))
             return
         if self._saving is not None and self._saving.done():
@@ -214,6 +330,18 @@ class Post:
         self._next = saved
         if self._saving is None or self._saving.done():
             self._saving = asyncio.create_task(self._save_next(), name=f"{self._name}: save weights")
+
+    def _fits(self, saved: Saved) -> bool:
+        """Whether the numbers fit into the record itself."""
+        room = self._bucket.max_value - HEAD_BYTES - sum(each.nbytes for each in saved.arrays)
+        if 0 <= room < self._bucket.max_value // 2:  # only then can a long identity matter
+            room -= len(encode(record_of(saved, run=0, token=0)))
+        return room >= 0
+
+    async def flush(self) -> None:
+        """Wait until the last call of `save` has been written. Raises as `save`."""
+        if self._saving is not None:
+            await self._saving
 
     async def finish(self, saved: Saved) -> None:
         """Ends the run for all that stand by, with these weights. Raises as `save`."""

@@ -82,7 +82,7 @@ class Records:
                 await self._pause(error)
         self._told = False
         former, self._contents[slot] = self._contents[slot], record.content
-        return former if former != record.content else ""
+        return "" if former in self._contents else former
 
     async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
         """Does it again until the storage answers."""

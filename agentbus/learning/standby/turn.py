@@ -1,14 +1,16 @@
-"""Waits until no other coordinator works: a lease, and a look at each of its changes."""
+"""Leader election: wait for the coordinator lease, and watch it for changes."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from ...errors import NotConnected, StorageFailed
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, LeaseConfig, Leases
+from ...storage.leases.codec import decode
 from .judging import Judge
 from .records import RETRY_S
 
@@ -70,8 +72,27 @@ class Turn:
             except (StorageFailed, NotConnected):
                 await asyncio.sleep(RETRY_S)
 
+    async def unless_held(self) -> Holder | None:
+        """Take the lease if it is free or its holder has died. Otherwise return the living holder."""
+        self._leases.lease(self._key).want()
+        revision = None
+        while not self._held.is_set():
+            with suppress(StorageFailed, NotConnected):
+                entry = await self._bucket.get(self._key)
+                if entry is not None:
+                    holder = decode(entry.value).holder
+                    # Only a living holder renews its lease.
+                    if revision not in (None, entry.revision) and holder != self._leases.me:
+                        return holder
+                    revision = entry.revision
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_S):
+                    await self._held.wait()
+        return None
+
     async def held(self) -> int:
         """Returns the lease's token when it is this coordinator's turn."""
+        self._leases.lease(self._key).want()
         await self._held.wait()
         return self.token
 

@@ -12,10 +12,16 @@ class LearnKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     LEARN_KIND_FIT: _ClassVar[LearnKind]
     LEARN_KIND_EVALUATE: _ClassVar[LearnKind]
     LEARN_KIND_HIDE: _ClassVar[LearnKind]
+    LEARN_KIND_PREPARE: _ClassVar[LearnKind]
+    LEARN_KIND_DESCRIBE: _ClassVar[LearnKind]
+    LEARN_KIND_RECALL: _ClassVar[LearnKind]
 LEARN_KIND_UNSPECIFIED: LearnKind
 LEARN_KIND_FIT: LearnKind
 LEARN_KIND_EVALUATE: LearnKind
 LEARN_KIND_HIDE: LearnKind
+LEARN_KIND_PREPARE: LearnKind
+LEARN_KIND_DESCRIBE: LearnKind
+LEARN_KIND_RECALL: LearnKind
 
 class LearnersQuery(_message.Message):
     __slots__ = ("federation",)
@@ -24,18 +30,22 @@ class LearnersQuery(_message.Message):
     def __init__(self, federation: _Optional[str] = ...) -> None: ...
 
 class LearnerHere(_message.Message):
-    __slots__ = ("federation", "node", "epoch", "evaluates", "works")
+    __slots__ = ("federation", "node", "epoch", "evaluates", "works", "knows_layouts", "has_model")
     FEDERATION_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     EVALUATES_FIELD_NUMBER: _ClassVar[int]
     WORKS_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_LAYOUTS_FIELD_NUMBER: _ClassVar[int]
+    HAS_MODEL_FIELD_NUMBER: _ClassVar[int]
     federation: str
     node: str
     epoch: int
     evaluates: bool
     works: bool
-    def __init__(self, federation: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., evaluates: bool = ..., works: bool = ...) -> None: ...
+    knows_layouts: bool
+    has_model: bool
+    def __init__(self, federation: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., evaluates: bool = ..., works: bool = ..., knows_layouts: bool = ..., has_model: bool = ...) -> None: ...
 
 class ArrayForm(_message.Message):
     __slots__ = ("dtype", "shape")
@@ -53,8 +63,20 @@ class ModelWeights(_message.Message):
     data: bytes
     def __init__(self, forms: _Optional[_Iterable[_Union[ArrayForm, _Mapping]]] = ..., data: _Optional[bytes] = ...) -> None: ...
 
+class PrivacyOffer(_message.Message):
+    __slots__ = ("scheme", "threshold", "sigma", "clip")
+    SCHEME_FIELD_NUMBER: _ClassVar[int]
+    THRESHOLD_FIELD_NUMBER: _ClassVar[int]
+    SIGMA_FIELD_NUMBER: _ClassVar[int]
+    CLIP_FIELD_NUMBER: _ClassVar[int]
+    scheme: str
+    threshold: int
+    sigma: float
+    clip: float
+    def __init__(self, scheme: _Optional[str] = ..., threshold: _Optional[int] = ..., sigma: _Optional[float] = ..., clip: _Optional[float] = ...) -> None: ...
+
 class LearnRequest(_message.Message):
-    __slots__ = ("federation", "run", "round", "kind", "plan", "version", "weights", "compression", "scheme", "step", "fits", "freight")
+    __slots__ = ("federation", "run", "round", "kind", "plan", "version", "weights", "compression", "scheme", "step", "fits", "freight", "training", "saved_run", "layout_key", "layout", "frozen_hash", "offer")
     FEDERATION_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +89,12 @@ class LearnRequest(_message.Message):
     STEP_FIELD_NUMBER: _ClassVar[int]
     FITS_FIELD_NUMBER: _ClassVar[int]
     FREIGHT_FIELD_NUMBER: _ClassVar[int]
+    TRAINING_FIELD_NUMBER: _ClassVar[int]
+    SAVED_RUN_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_KEY_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_FIELD_NUMBER: _ClassVar[int]
+    FROZEN_HASH_FIELD_NUMBER: _ClassVar[int]
+    OFFER_FIELD_NUMBER: _ClassVar[int]
     federation: str
     run: int
     round: int
@@ -79,10 +107,16 @@ class LearnRequest(_message.Message):
     step: bytes
     fits: bool
     freight: Freight
-    def __init__(self, federation: _Optional[str] = ..., run: _Optional[int] = ..., round: _Optional[int] = ..., kind: _Optional[_Union[LearnKind, str]] = ..., plan: _Optional[str] = ..., version: _Optional[int] = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., compression: _Optional[str] = ..., scheme: _Optional[str] = ..., step: _Optional[bytes] = ..., fits: bool = ..., freight: _Optional[_Union[Freight, _Mapping]] = ...) -> None: ...
+    training: int
+    saved_run: int
+    layout_key: bytes
+    layout: str
+    frozen_hash: bytes
+    offer: PrivacyOffer
+    def __init__(self, federation: _Optional[str] = ..., run: _Optional[int] = ..., round: _Optional[int] = ..., kind: _Optional[_Union[LearnKind, str]] = ..., plan: _Optional[str] = ..., version: _Optional[int] = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., compression: _Optional[str] = ..., scheme: _Optional[str] = ..., step: _Optional[bytes] = ..., fits: bool = ..., freight: _Optional[_Union[Freight, _Mapping]] = ..., training: _Optional[int] = ..., saved_run: _Optional[int] = ..., layout_key: _Optional[bytes] = ..., layout: _Optional[str] = ..., frozen_hash: _Optional[bytes] = ..., offer: _Optional[_Union[PrivacyOffer, _Mapping]] = ...) -> None: ...
 
 class LearnReply(_message.Message):
-    __slots__ = ("lacks_weights", "weights", "change", "samples", "metrics", "step", "freight")
+    __slots__ = ("lacks_weights", "weights", "change", "samples", "metrics", "step", "freight", "lacks_layout", "thawed", "layout", "version", "other_frozen_arrays")
     class MetricsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +131,11 @@ class LearnReply(_message.Message):
     METRICS_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     FREIGHT_FIELD_NUMBER: _ClassVar[int]
+    LACKS_LAYOUT_FIELD_NUMBER: _ClassVar[int]
+    THAWED_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    OTHER_FROZEN_ARRAYS_FIELD_NUMBER: _ClassVar[int]
     lacks_weights: bool
     weights: ModelWeights
     change: bytes
@@ -104,7 +143,12 @@ class LearnReply(_message.Message):
     metrics: _containers.ScalarMap[str, float]
     step: bytes
     freight: Freight
-    def __init__(self, lacks_weights: bool = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., change: _Optional[bytes] = ..., samples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., step: _Optional[bytes] = ..., freight: _Optional[_Union[Freight, _Mapping]] = ...) -> None: ...
+    lacks_layout: bool
+    thawed: _containers.RepeatedScalarFieldContainer[int]
+    layout: str
+    version: int
+    other_frozen_arrays: bool
+    def __init__(self, lacks_weights: bool = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., change: _Optional[bytes] = ..., samples: _Optional[int] = ..., metrics: _Optional[_Mapping[str, float]] = ..., step: _Optional[bytes] = ..., freight: _Optional[_Union[Freight, _Mapping]] = ..., lacks_layout: bool = ..., thawed: _Optional[_Iterable[int]] = ..., layout: _Optional[str] = ..., version: _Optional[int] = ..., other_frozen_arrays: bool = ...) -> None: ...
 
 class Freight(_message.Message):
     __slots__ = ("inbox", "token", "size", "sha256")

@@ -40,6 +40,10 @@ class Masks:
     threshold: int
     kind = "masks"
 
+    def for_learners(self, learners: int) -> Masks:
+        """Return the scheme for a round with this many learners. The protocol needs a threshold above half of them."""
+        return Masks(max(self.threshold, learners // 2 + 1))
+
     def server(self, names: Sequence[str], size: int) -> MaskedRound:
         """The coordinator's side of one round.
 
@@ -62,8 +66,9 @@ def masks(threshold: int) -> Masks:
     """Hides the single changes from the coordinator, which learns their sum.
 
     Args:
-        threshold: how many learners must stay to the end of a round, or it fails. More than half of them, so that the
-            coordinator can't ask two groups for different secrets; and more than may collude with it.
+        threshold: the fewest learners in a sum. Choose more than the number that may collude with the coordinator.
+            A round raises its threshold to more than half of its learners, so that the coordinator cannot ask two
+            groups for different secrets. If fewer learners remain, the round is repeated.
 
     Raises:
         ConfigurationError: `threshold` is below 2, or the extra ``security`` is not installed.
@@ -80,6 +85,13 @@ def client(_name: str) -> MaskedLearner:
     from .learner import MaskedLearner
 
     return MaskedLearner()
+
+
+def threshold_of(step: bytes) -> int:
+    """Return the threshold that the first message of a round sets, or 0 for any other message."""
+    from .messages import HEAD, START
+
+    return START.unpack(step[HEAD:])[0] if len(step) == HEAD + START.size and step[0] == 0 else 0
 
 
 def _check_installed() -> None:
