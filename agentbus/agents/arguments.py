@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from math import inf
+from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
@@ -16,6 +16,7 @@ from ..errors import (
     SubjectError,
     meant,
 )
+from ..given import check_duration
 from ..messaging.messages import Asking, full_name, instead, is_message_type
 from ..subjects import check_length, check_name
 from .agent import Agent, default_name
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from ..bidding.awards import AwardRule
     from ..messaging.port import Port, Route
 
+USUAL_S = 1e8
+"""A duration below three years is neither infinite nor a time stamp, so it needs no further check."""
 _TERMS = ("bid_window_s", "deadline_s", "patience_s", "team", "value")
 """The arguments of `delegate` that `stream` takes with ``award=``."""
 _WORDS = ("award", "budget", "idle_s", "timeout_s", "to")
@@ -61,7 +64,15 @@ def limits_of(idle_s: float | None, timeout_s: float | None) -> tuple[float, flo
     for name, seconds in (("idle_s", idle_s), ("timeout_s", timeout_s)):
         if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
             raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0, or leave it out")
+        check_duration(name, seconds or 0.0)
     return inf if idle_s is None else idle_s, inf if timeout_s is None else timeout_s
+
+
+def check_timeout(name: str, seconds: Any) -> None:
+    """Raises `ConfigurationError` unless the value is a finite duration."""
+    if not (is_number(seconds) and isfinite(seconds)):
+        raise ConfigurationError(f"{name}={seconds!r}: every wait has a deadline: use a number of seconds")
+    check_duration(name, seconds)
 
 
 def is_number(given: Any) -> bool:

@@ -22,11 +22,13 @@ from .decorator_arguments import (
     check_brackets,
     check_counts,
     check_given_name,
+    check_key_scope,
     check_kinds,
     check_method,
     check_positive,
     check_share,
     check_type,
+    check_unread,
     check_unsigned,
     written,
 )
@@ -37,8 +39,10 @@ from .specs import (
     MAILBOX,
     MAILBOX_BYTES,
     MAX_DELIVER,
+    UNREAD_S,
     Backoff,
     EverySpec,
+    KeyScope,
     LifecycleSpec,
     LifespanSpec,
     OnSpec,
@@ -179,6 +183,8 @@ def rpc(
     key: Callable[[Q], Hashable] | None = None,
     join: Callable[[Sequence[R]], R] | None = None,
     durable: bool | Callable[[Q], str] = False,
+    key_scope: KeyScope | None = None,
+    unread_s: float | None = UNREAD_S,
 ) -> Callable[[Answer[A, Q, R]], Rpc[Q, R]]:
     """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``. A generator, which yields
     replies, answers in parts: those that ask by `stream` get each part at once.
@@ -204,6 +210,11 @@ def rpc(
         durable: for a generator: the turn goes on if its requester leaves, and in another process that hosts the agent
             if its own dies. The method runs again from its start then, see `Context.step`. Or a function that returns
             the turn's id: requests of one id get the same answer, and it is given once.
+        key_scope: where `key` holds. With ``"realm"``, all nodes that host the agent handle one request of a key at a
+            time; this needs JetStream. With ``"node"``, each node does so on its own. By default the scope is the
+            node, and a second node that hosts the agent logs a warning.
+        unread_s: for a generator, the seconds after which its reply ends if the reader takes nothing. None switches
+            the limit off. Durable turns have no such limit.
 
     Raises:
         DefinitionError: an argument or the method can't work; the text says what to write.
@@ -228,6 +239,8 @@ def rpc(
         if durable and (not parts or key is not None):
             why = "leave key= out, and use ctx.session" if parts else "this method yields none"
             raise DefinitionError(f"@rpc at {where}: durable= is for answers in parts: {why}")
+        check_key_scope(where, key, key_scope)
+        check_unread(where, unread_s, applies=parts and not durable)
         at_once = concurrency if concurrency is not None else AT_ONCE if parts or key is not None else 1
         check_counts(where, "rpc", concurrency=at_once, mailbox=mailbox, mailbox_bytes=mailbox_bytes)
         check_kinds(where, "rpc", rate=(rate, Rate))
@@ -248,6 +261,9 @@ def rpc(
             parts=parts,
             join=join,
             key=key,
+            key_scope=key_scope,
+            unread_s=None if durable else unread_s,
+            durable=bool(durable),
         )
         if durable:
             return turns().DurableRpc(function, spec, request, reply, durable)

@@ -14,3 +14,8 @@ def conversations() -> Any:
 def turns() -> Any:
     """Durable turns: `agentbus.storage.turns.asking`."""
     return import_module("agentbus.storage.turns.asking")
+
+
+def locks() -> Any:
+    """Locks across the nodes of a realm: `agentbus.storage.leases._locks`."""
+    return import_module("agentbus.storage.leases._locks")

@@ -289,7 +289,8 @@ class Context(Speaker):
 
         An agent runs one such function at a time, or as many as its `work_limit` says. The next one waits. If this
         handler is cancelled, a function in a thread runs to its end, and its result is dropped. A function in a process
-        is interrupted: its `finally` blocks have a second.
+        is interrupted: its `finally` blocks have a second. Until the function has ended, it keeps the `key` of the
+        handler's request, and a stop waits for it before the agent's resources are closed.
 
         Args:
             function: what to run. The values of a generator function come as a list.
@@ -305,9 +306,11 @@ class Context(Speaker):
             Busy: the agent had no place for it until the deadline of the request.
             TypeError: the function is async, or can't be sent to a process.
             ChildProcessError: the process has ended before the function, for want of memory say.
+            RuntimeError: the function called `sys.exit`.
             Exception: what the function raises.
         """
-        return await self._host.work(function, args, process, takes_s, self.deadline_s)
+        owner = None if self._inbound is None else (self._inbound, self._index)
+        return await self._host.work(function, args, process, takes_s, self.deadline_s, owner)
 
     async def step(self, name: str, function: Callable[..., Awaitable[R] | R], *args: Any) -> R:
         """Does something once in a durable turn, see `rpc`: if another process continues the turn later, it gets the

@@ -11,9 +11,11 @@ from google.protobuf.message import Message
 
 from ..approvals import TWO_OF, names_of, two_of
 from ..errors import DefinitionError, SubjectError
+from ..given import is_time
 from ..messaging.messages import instead, is_message_type
 from ..subjects import check_name
 from .marks import Rpc
+from .specs import UNREAD_S
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -78,6 +80,21 @@ def check_unsigned(where: str, decorator: str, unsigned: object) -> None:
         raise DefinitionError(f"@{decorator} at {where}: unsigned={unsigned!r}: use 'refuse' or 'allow'")
 
 
+def check_key_scope(where: str, key: object, key_scope: object) -> None:
+    if key_scope not in (None, "node", "realm"):
+        raise DefinitionError(f"@rpc at {where}: key_scope={key_scope!r} is not a scope. Use 'node' or 'realm'.")
+    if key_scope is not None and key is None:
+        raise DefinitionError(f"@rpc at {where}: key_scope= needs a key. Add key=, or leave key_scope= out.")
+
+
+def check_unread(where: str, unread_s: float | None, *, applies: bool) -> None:
+    if unread_s is None or unread_s == UNREAD_S:
+        return
+    check_positive(where, "rpc", unread_s=unread_s)
+    if not applies:
+        raise DefinitionError(f"@rpc at {where}: unread_s= applies only to generators without durable=. Leave it out.")
+
+
 def check_approval(where: str, approval: object, when: object) -> None:
     """Raises `DefinitionError` for an approval without a valid name, and for a `when` that can't decide."""
     if when is not None and (not approval or not callable(when) or inspect.iscoroutinefunction(when)):
@@ -127,3 +144,5 @@ def check_positive(where: str, decorator: str, **values: object) -> None:
     for name, value in values.items():
         if not isinstance(value, int | float) or isinstance(value, bool) or not 0 < value < float("inf"):
             raise DefinitionError(f"@{decorator} at {where}: {name}={value!r}: use a number of seconds above 0")
+        if is_time(value):
+            raise DefinitionError(f"@{decorator} at {where}: {name}={value!r} is a time. Give a duration in seconds.")

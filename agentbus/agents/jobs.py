@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 from .. import _late as late
 from ..bidding.job_records import WINDOW_S
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
+from ..given import check_duration
 from ..messaging.messages import full_name, is_message_type
 from .arguments import check_team, is_number, rule_of
 from .loops import in_loop, is_elsewhere
@@ -141,6 +142,7 @@ class Delegating(Sender):
         for name, seconds in (("bid_window_s", bid_window_s), ("patience_s", patience_s)):
             if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
                 raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
+            check_duration(name, seconds or 0.0)
         timeout_s = self._timeout_s(deadline_s, "deadline_s")
         check(full_name(job), self._remaining_s())
         if timeout_s <= 0:

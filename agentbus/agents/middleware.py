@@ -15,6 +15,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
+from ..given import check_duration
 from ..messaging.messages import full_name
 from .context import Context
 
@@ -33,6 +34,7 @@ def stack(handler: Handler, middleware: Sequence[Middleware]) -> Handler:
 def deadline(seconds: float) -> Middleware:
     """Ends a handler that takes longer than `seconds` with `DeadlineExceeded`, whatever the requester's deadline."""
     _positive("deadline", seconds)
+    check_duration("deadline: seconds", seconds)
 
     def wrap(handler: Handler) -> Handler:
         async def limited(message: Message, ctx: Context) -> Message | None:

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
-from math import inf, isfinite
+from math import inf
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from .. import _late as late
-from ..errors import ConfigurationError, DeadlineExceeded
+from ..errors import DeadlineExceeded
 from ..messaging.lanes import Lane
 from ..messaging.messages import NO_CAUSE, Cause
 from ..messaging.payments import Payments
 from ..messaging.port import QUEUE_S, LaneKey, Port
 from ..peers import PeerView
 from ..subjects import check_name
+from .arguments import USUAL_S, check_timeout
 from .own_time import check, explain
 
 T = TypeVar("T")
@@ -67,11 +68,11 @@ class Sender(ABC):
 
     def _timeout_s(self, asked: float | None, name: str = "timeout_s") -> float:
         try:
-            endless = asked is not None and not isfinite(asked)
+            unusual = asked is not None and not -USUAL_S < asked < USUAL_S
         except TypeError:
-            endless = True
-        if endless:
-            raise ConfigurationError(f"{name}={asked!r}: every wait has a deadline: use a number of seconds")
+            unusual = True
+        if unusual:
+            check_timeout(name, asked)
         remaining = self._remaining_s()
         if remaining is None:
             return TIMEOUT_S if asked is None else asked

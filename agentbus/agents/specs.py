@@ -19,6 +19,7 @@ R = TypeVar("R", bound=Message)
 
 Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
+KeyScope = Literal["node", "realm"]
 MessageType = type[Message]  # in a class with a field `type`, that name is the field
 MAILBOX = 65536
 """Messages that a behavior's mailbox holds unless it says otherwise: one read of a socket brings thousands."""
@@ -26,6 +27,8 @@ MAILBOX = 65536
 
 AT_ONCE = 64
 """Requests that an `@rpc` handles at once if it answers in parts, or one at a time for each key."""
+UNREAD_S = 600.0
+"""Seconds after which a streaming reply ends if its reader takes nothing."""
 MAX_DELIVER = 5
 """Attempts at a durable event whose handler has a defect."""
 LONGEST_PAUSE_S = 600.0
@@ -127,6 +130,9 @@ class RpcSpec(Spec):
         parts: whether it answers in parts.
         join: makes one answer of the parts.
         key: returns the key of a request: one request is handled at a time for each.
+        key_scope: whether that holds within the node or across the realm; None if the program did not choose.
+        unread_s: seconds after which a streaming reply ends if its reader takes nothing; None for no limit.
+        durable: whether it starts durable turns, whose readers may pause for any time.
     """
 
     reply: MessageType
@@ -135,6 +141,9 @@ class RpcSpec(Spec):
     parts: bool = False
     join: Callable[[Sequence[Any]], Message] | None = None
     key: Callable[[Any], Hashable] | None = None
+    key_scope: KeyScope | None = None
+    unread_s: float | None = UNREAD_S
+    durable: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

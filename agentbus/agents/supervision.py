@@ -8,11 +8,13 @@ broker would stop every agent within a second, because each handler that waits f
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
 from ..errors import AgentBusError, ConfigurationError
+from ..given import check_duration
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +74,14 @@ class Supervision:
             or self.max_backoff_s < 0
         ):
             raise ConfigurationError(f"{self}: max_restarts, backoff_s and max_backoff_s must be >= 0 and within_s > 0")
+        for name in ("within_s", "backoff_s", "max_backoff_s", "start_s"):
+            check_duration(name, getattr(self, name))
         if self.then not in ("stop", "escalate") or self.on_failure not in ("restart", "resume"):
             raise ConfigurationError(f"{self}: then is 'stop' or 'escalate', on_failure is 'restart' or 'resume'")
+
+
+UNLIMITED = Supervision(on_failure="resume", max_restarts=sys.maxsize)
+"""The policy of an agent without its own `supervision`, once the agent has started."""
 
 
 def recent(policy: Supervision, restarts: Sequence[float], now: float) -> tuple[float, ...]:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from ..content.door import Door
     from ..content.service import Content
     from ..errors import AgentStopped
+    from ..messaging.inbound import Inbound
     from ..messaging.port import Port
     from ..messaging.stream_watch import StreamWatch
     from ..messaging.streams import DurableStreams
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
     from .middleware import Middleware
     from .policies import PolicyState
     from .specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+
+    Handled = tuple[Inbound, int]
+    """A message that is being handled: its frame, and its index in the frame."""
 
 
 class AgentView(Protocol):
@@ -62,6 +66,11 @@ class AgentView(Protocol):
     @property
     def log(self) -> FilteringBoundLogger:
         """The agent's logger."""
+        ...
+
+    @property
+    def reporting(self) -> Reporting:
+        """The node's rate-limited log of failures and losses."""
         ...
 
     @property
@@ -122,9 +131,10 @@ class AgentView(Protocol):
         process: bool,
         takes_s: float,
         deadline_s: float | None,
+        owner: Handled | None = None,
     ) -> Any:
         """Runs a function outside the event loop: see `Context.work`. `deadline_s`: how long it may wait for its
-        place; None for ever."""
+        place; None for ever. `owner`: the message whose handler calls it."""
         ...
 
     def dropped(self, behavior: str, count: int, why: str) -> None:
@@ -164,6 +174,8 @@ class NodeView(Protocol):
     reporting: Reporting
     content_door: Door
 
+    @property
+    def drain_s(self) -> float: ...
     @property
     def log(self) -> FilteringBoundLogger: ...
     @property

@@ -20,6 +20,7 @@ from agentbus.load.found import Found
 from agentbus.load.generator import Generator
 from agentbus.load.rates import Rate, read_rate
 from agentbus.load.trial import Plan, trial
+from agentbus.observability._terminal import printable
 from agentbus.runtime.signals import on_signal
 
 from . import output
@@ -176,8 +177,8 @@ class Command:
             if found is not None:
                 report.show(console, found, judged=judged)
             for line in lines:
-                console.print(line, markup=False, highlight=False, soft_wrap=True)
-        output.line(shown.get().rstrip("\n"))
+                console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
+        output.styled(shown.get().rstrip("\n"))
 
     def _document(self, found: Found | None, finding: Finding | None, true: list[Condition]) -> dict[str, object]:
         told: dict[str, object] = found.document() if found is not None else {}

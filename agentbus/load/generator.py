@@ -62,6 +62,7 @@ class Generator:
         timeline: the same by the second.
         waited_s: seconds during which the schedule waited for room among those under way.
         took_s: seconds of sending.
+        until_s: when the sending is planned to end, by the monotonic clock.
         strain: how hard this process worked while it sent.
     """
 
@@ -78,7 +79,7 @@ class Generator:
         self.timeline = Timeline()
         self.waited_s = self.took_s = 0.0
         self.strain = GeneratorStrain(processor=0.0, loop_lag_s=0.0, send_lag_s=0.0, waited_s=0.0, took_s=0.0)
-        self.start_s = self.last_s = time.monotonic()
+        self.start_s = self.last_s = self.until_s = time.monotonic()
         self.recent: deque[float] = deque(maxlen=RECENT)
         self.limit_s, self.late = inf, 0
         self._act = act
@@ -101,6 +102,7 @@ class Generator:
             inline: sends one after another, as for events, which do not wait for an answer.
         """
         self.start_s = start_s
+        self.until_s = start_s + (rate.duration_s if isinstance(rate, Rate) else rate)
         async with Strain() as strain:
             try:
                 if isinstance(rate, Rate):
@@ -171,7 +173,7 @@ class Generator:
         """A message has come to its good end."""
         latency_s = now - sending.due_s
         self.answered += 1
-        self.last_s = now
+        self.last_s = max(self.last_s, now)
         self.late += latency_s > self.limit_s
         self.recent.append(latency_s)
         self.since_due.add(latency_s)

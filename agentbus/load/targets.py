@@ -118,7 +118,11 @@ class Requests(Target[Message]):
 
 
 class Parts(Target[Message]):
-    """Requests that are answered in parts. Latencies are those of the first part. Arguments as for `Requests`."""
+    """Requests that are answered in parts. Latencies are those of the first part. Arguments as for `Requests`.
+
+    A reply may be endless. So a reply that is still open `timeout_s` after the end of the test is left, and counts as a
+    success. Outside of a test, a reply is left after its first part.
+    """
 
     what = "requests with answers in parts"
     measured = "the first part has come"
@@ -132,7 +136,7 @@ class Parts(Target[Message]):
         self._timeout_s = timeout_s
         self._whole = Latencies()
         self._gaps = Latencies()
-        self._parts = 0
+        self._parts = self._left_open = 0
         self._last_s = 0.0
         self._generator: Generator | None = None
         self._answered: Counter[int] = Counter()
@@ -154,14 +158,25 @@ class Parts(Target[Message]):
             return calls
 
         first_s, last_s, count = 0.0, 0.0, 0
-        async with Answer(port, self._reply, lambda: None, ask) as answer:
-            async for _ in answer:
-                last_s = self._last_s = time.monotonic()
-                first_s = first_s or last_s
-                count += 1
-                self._parts += 1
+        until_s = self._generator.until_s + self._timeout_s if self._generator is not None else 0.0
+        cutoff = asyncio.timeout(None)
+        try:
+            async with cutoff, Answer(port, self._reply, lambda: None, ask) as answer:
+                async for _ in answer:
+                    last_s = self._last_s = time.monotonic()
+                    if not count:  # until then, the time without a part is the limit
+                        first_s = last_s
+                        cutoff.reschedule(port.bus.loop.time() + until_s - first_s)
+                    count += 1
+                    self._parts += 1
+        except TimeoutError:
+            if not cutoff.expired():
+                raise
         now = self._last_s = time.monotonic()
-        self._whole.add(now - sending.due_s)
+        if cutoff.expired():
+            self._left_open += 1
+        else:
+            self._whole.add(now - sending.due_s)
         if count > 1:
             self._gaps.add((last_s - first_s) / (count - 1))
         for _, epoch in calls[0].responders or {}:
@@ -173,6 +188,8 @@ class Parts(Target[Message]):
         gap_s = self._gaps.at(50.0)
         began_s = self._generator.start_s if self._generator is not None else 0.0
         facts = {"parts": self._parts, "parts a second": self._parts / max(1e-9, self._last_s - began_s)}
+        if self._left_open:
+            facts["answers left open at the end"] = self._left_open
         return {**facts, "parts a second of one answer (median)": 1 / gap_s} if gap_s else facts
 
 

@@ -107,7 +107,7 @@ def instead(given: object) -> str:
     kind = given if isinstance(given, type) else type(given)
     if is_message_type(kind):
         return f"write {kind.__name__}(...)"
-    declare = "declare one, as `class Ask(Message): text: str`, where Message is agentbus.Message"
+    declare = 'declare one, as `class Ask(Message, package="app"): text: str`, where Message is agentbus.Message'
     if kind in _WRAPPERS:
         value = "" if given is kind else f"(value={clip(repr(given), 80)})"
         return f"write google.protobuf.wrappers_pb2.{_WRAPPERS[kind]}{value}, or {declare}"
@@ -163,12 +163,12 @@ def parse_json(kind: type[M], body: bytes) -> M:
 
     from google.protobuf import json_format
 
-    from .json_names import check_names
+    from .json_names import check_names, parse_with_loose_times
 
     if body.lstrip()[:1] != b"{" and not full_name(kind).startswith("google.protobuf."):
         raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it begins without a brace")
     try:
-        message = json_format.Parse(body, kind(), ignore_unknown_fields=True, max_recursion_depth=64)
+        parse_with_loose_times(message := kind(), body)
     except (json_format.ParseError, RecursionError, ValueError, TypeError, AttributeError) as error:
         raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: {clip(str(error), 300)}") from None
     check_names(cast("Descriptor", kind.DESCRIPTOR), json.loads(body))

@@ -195,8 +195,10 @@ class PartsCall(Call):
         super().signed(responder, 0, begun=begun)
         if parts > responder.got and not responder.over:
             self._missing(responder, parts)
-        elif responder.until > WINDOW:
-            self._grant(responder)  # once more: the last message may have been lost with a connection
+        elif responder.taken:
+            # New credit shows the writer that a slow reader still reads. It also replaces a lost message.
+            responder.until = max(responder.until, responder.taken + responder.window)
+            self._grant(responder)
 
     def _flow(self, source: str) -> Flow:
         responders = (self.responders or {}).values()

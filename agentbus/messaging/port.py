@@ -28,6 +28,7 @@ from ..errors import (
 )
 from ..subjects import check_name, check_topic
 from ..transports.transport import Gathering, Stored
+from ._default_package import warn_of_default_package
 from .bus import Bus
 from .calls import LOOK_S, Call, GatherCall, Replies, parse_reply
 from .gathering import NamedCall
@@ -318,6 +319,7 @@ class Port:
         if self.bus.departures is None:
             return await self.store(subject, message, hops, cause, timeout_s)  # which raises
         await self._ensure_streams()
+        warn_of_default_package(self.bus.transport, full_name(message))
         large = await self.bus.departures.keep(full_name(message), serialize(message), timeout_s)
         return await self.store(subject, large, hops, cause, timeout_s)
 
@@ -349,6 +351,7 @@ class Port:
         """
         name = full_name(message)
         lane = self.lane(f"{subject}?{asking}", name, hops, subject, asking=asking)
+        warn_of_default_package(self.bus.transport, full_name(reply))
         return Route(lane, alone, reply, full_name(reply), f"{name} to {subject!r}", to)
 
     def route_to(
@@ -367,6 +370,7 @@ class Port:
         """Where calls for proposals for a type of job go; kept."""
         route = self.routes.get((job.__class__, reply, _CALLS, hops, TIMED))
         if route is None:
+            warn_of_default_package(self.bus.transport, full_name(job))
             subject = self.bus.subjects.call(full_name(job))
             route = self.route(subject, call, reply, hops, alone=False, asking=None)  # a bid is made at once
             self._keep_route(job, _CALLS, TIMED, route)
@@ -632,6 +636,7 @@ class Port:
         return lane
 
     def _new_lane(self, subject: str, type_name: str, hops: int, asking: Asking | None = None, node: str = "") -> Lane:
+        warn_of_default_package(self.bus.transport, type_name)
         guard = self.bus.guard
         sealing = guard.overhead if guard else 0
         max_payload = self.bus.transport.max_payload

@@ -21,12 +21,13 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from ..agents.policies import PolicyState
-    from ..agents.views import NodeView
+    from ..agents.views import Handled, NodeView
     from ..approvals import ApprovalDesk
     from ..content.service import Content
     from ..messaging.port import Port
     from ..observability.activity import Activity
     from ..peers import Electorate, PeerView
+    from .failure_reports import Reporting
 
 State = Literal["new", "starting", "running", "restarting", "stopping", "stopped", "failed"]
 
@@ -95,6 +96,10 @@ class AgentHost(ABC):
         return self._log
 
     @property
+    def reporting(self) -> Reporting:
+        return self._node.reporting
+
+    @property
     def rng(self) -> random.Random:
         if self._rng is None:
             self._rng = self._node.make_rng(self.name)
@@ -112,11 +117,11 @@ class AgentHost(ABC):
         process: bool,
         takes_s: float,
         deadline_s: float | None,
+        owner: Handled | None = None,
     ) -> Any:
-        return (
-            await self.port.bus.shared(Workplaces)
-            .of(self.name)
-            .work(function, args, process=process, takes_s=takes_s, limit=self.agent.work_limit, deadline_s=deadline_s)
+        place, limit = self.port.bus.shared(Workplaces).of(self.name), self.agent.work_limit
+        return await place.work(
+            function, args, process=process, takes_s=takes_s, limit=limit, deadline_s=deadline_s, owner=owner
         )
 
     def dropped(self, behavior: str, count: int, why: str) -> None:

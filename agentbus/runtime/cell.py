@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ..agents.agent import Agent, mark_hosted, renew
-from ..agents.supervision import Decision, Escalate, Restart, Resume, Supervision, decide, recent
+from ..agents.supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
 from ..observability.statistics import AgentStatistics, Counters
 from .agent_host import AgentHost, State
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from .ticker import Ticker
 
 HOOK_S = 5.0
-"""Seconds that each method may take that runs after the last message."""
+"""Seconds that a cancelled handler has to end. Stop hooks and lifespans have this time or `drain_s`, the longer one."""
 
 LEAST_PAUSE_S = 0.1
 """Seconds after which an agent's own loop begins again that has failed several times."""
@@ -114,6 +114,9 @@ class AgentCell(AgentHost):
         # The hooks run before the subscriptions begin, so no message reaches an agent that is not ready. `stop` can be
         # called during each wait.
         try:
+            for worker in self.workers.values():
+                await worker.prepare()
+            self._still_starting()
             await self._bring_up(rebuild=False)
             self._still_starting()
             await self._intake.begin()
@@ -144,7 +147,8 @@ class AgentCell(AgentHost):
                 if self.behaviors.has_life:
                     from .lifecycle import Life
 
-                    self._life = Life(self, self.agent, self._failed_at_last, self._broke, HOOK_S)
+                    closing_s = max(HOOK_S, self._node.drain_s)
+                    self._life = Life(self, self.agent, self._failed_at_last, self._broke, HOOK_S, closing_s)
                     await self._life.begin(self._policy.start_s, clean=rebuild or not first)
                 return
             except BaseException as raised:  # the constructor may raise anything, too
@@ -155,7 +159,8 @@ class AgentCell(AgentHost):
                 if self._life is not None and step != "__init__":
                     step = self._life.step
                 now = self.port.bus.loop.time()
-                decision = decide(self._policy, self._restarts, error, now, resumable=False)
+                policy = self._policy if first else self._policy_after_start
+                decision = decide(policy, self._restarts, error, now, resumable=False)
                 self._node.reporting.behavior_failed(self.name, step, error, type(decision).__name__.lower())
                 if not isinstance(decision, Restart):
                     text = f"agent {self.name!r} could not start: {type(error).__name__}: {said(error)}"
@@ -193,12 +198,18 @@ class AgentCell(AgentHost):
 
     # -- failing ---------------------------------------------------------------------------------------------------
 
+    @property
+    def _policy_after_start(self) -> Supervision:
+        """The default supervision restarts an agent only if its lifespan fails. That is usually an outage of another
+        server, so there is no limit to these restarts."""
+        return UNLIMITED if self._policy is Agent.supervision else self._policy
+
     def _fail(self, behavior: str, error: Exception, *, resumable: bool = True) -> None:
         if self.state != "running":
             self._failed_at_last(behavior, error)
             return
         now = self.port.bus.loop.time()
-        decision = decide(self._policy, self._restarts, error, now, resumable=resumable)
+        decision = decide(self._policy_after_start, self._restarts, error, now, resumable=resumable)
         self._node.reporting.behavior_failed(self.name, behavior, error, type(decision).__name__.lower())
         self._carry_out(decision, error, now)
 
@@ -315,6 +326,8 @@ class AgentCell(AgentHost):
         self._become("stopping" if self.state != "failed" else "failed", draining=self.state == "running")
         for ticker in self._tickers:
             ticker.end()
+        for worker in self.workers.values():
+            worker.begin_stop()
         self._intake.end()
 
     def refuse_waiting(self) -> None:
@@ -368,6 +381,8 @@ class AgentCell(AgentHost):
         if self.state == "stopping":
             self._become("stopped")
             self.drop_waiting()  # messages that arrived while the stop hooks ran
+        for worker in self.workers.values():
+            worker.end_stop()
         mark_hosted(self.agent, False)
 
     def abort(self) -> None:
@@ -381,6 +396,8 @@ class AgentCell(AgentHost):
             self._lifecycle.cancel()
         self._intake.end()
         self._interrupt()
+        for worker in self.workers.values():
+            worker.abort()
         mark_hosted(self.agent, False)
 
     async def _run_stop_hooks(self) -> None:

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,7 @@ from .short_turns import SHORT_TURNS
 from .threads import in_thread
 
 if TYPE_CHECKING:  # few agents need processes
+    from ..agents.views import Handled
     from .computing_process import ComputingProcess
 
 
@@ -69,12 +71,32 @@ class Places:
         self.taken -= 1
 
 
+@dataclass(slots=True)
+class RunningCall:
+    """A function that runs now.
+
+    Attributes:
+        name: the function's name.
+        owner: the message whose handler called it, if any.
+        ended: is done when the function has really ended.
+        abandoned: whether its caller was cancelled.
+    """
+
+    name: str
+    owner: Handled | None
+    ended: asyncio.Future[Result]
+    abandoned: bool = False
+
+
 class Workplace:
     """Where the functions of one agent run.
 
     Args:
         agent: the agent's name.
         loop: the node's event loop.
+
+    Attributes:
+        running: the functions that run now.
     """
 
     def __init__(self, agent: str, loop: asyncio.AbstractEventLoop) -> None:
@@ -82,6 +104,7 @@ class Workplace:
         self._loop = loop
         self._places = Places()
         self._idle: list[ComputingProcess] = []
+        self.running: dict[asyncio.Future[Result], RunningCall] = {}
 
     @property
     def taken(self) -> int:
@@ -97,6 +120,7 @@ class Workplace:
         takes_s: float,
         limit: object,
         deadline_s: float | None,
+        owner: Handled | None = None,
     ) -> Any:
         """Runs a function; returns and raises what it does. For the arguments see `Context.work`."""
         name = _checked(function, takes_s)
@@ -112,10 +136,13 @@ class Workplace:
             ) from None
         ended: asyncio.Future[Result] = self._loop.create_future()
         ended.add_done_callback(lambda _: self._places.free())
+        call = self.running[ended] = RunningCall(name, owner, ended)
+        ended.add_done_callback(self.running.pop)
         interrupt = self._begin(ended, name, function, args, process=process, takes_s=takes_s)
         try:
             value, error = await asyncio.shield(ended)
         except asyncio.CancelledError:
+            call.abandoned = True
             interrupt()
             raise
         if error is not None:
@@ -149,7 +176,7 @@ class Workplace:
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
             there = ComputingProcess()
-        self._in_thread(ended, name, partial(_in_process, there, name, function, args))
+        self._in_thread(ended, name, partial(copy_context().run, _in_process, there, name, function, args))
         kept = True
 
         def keep(_: object) -> None:

@@ -19,7 +19,8 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from . import computing_program
-from .computing_program import GRACE_S, SIGNALS, Result
+from ._work_logs import log_settings, replay
+from .computing_program import GRACE_S, RESULT, SIGNALS, Result
 
 LOOK_S = 1.0
 """Seconds between two looks at whether the process still runs."""
@@ -27,8 +28,9 @@ LOOK_S = 1.0
 
 def packed(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> bytes:
     """The function and its arguments for a process. Raises `TypeError` if they can't be sent to one."""
+    head = pickle.dumps((name, log_settings()))
     try:
-        return pickle.dumps(name) + pickle.dumps((function, args), pickle.HIGHEST_PROTOCOL)
+        return head + pickle.dumps((function, args), pickle.HIGHEST_PROTOCOL)
     except Exception as error:
         raise TypeError(
             f"{name} can't be sent to a process: {error}: give ctx.work(..., process=True) a function from the top of "
@@ -59,11 +61,12 @@ class ComputingProcess:
             self._process = self._start()
         with suppress(EOFError, OSError):
             self._pipe.send_bytes(payload)
-            while not self._pipe.poll(LOOK_S):
-                if self._process.poll() is not None:  # a forked process may keep the socket open
-                    break
-            else:
-                return pickle.loads(self._pipe.recv_bytes())
+            while (received := self._pipe.poll(LOOK_S)) or self.alive:  # a forked process may keep the socket open
+                if received:
+                    message = memoryview(self._pipe.recv_bytes())
+                    if message[:1] == RESULT:
+                        return pickle.loads(message[1:])
+                    replay(bytes(message[1:]))
         status = self._end()
         how = f"by {signal.Signals(-status).name}" if status < 0 else f"with status {status}"
         remedy = (

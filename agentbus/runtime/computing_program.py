@@ -6,7 +6,9 @@ of its socket is gone: a running function is interrupted by `SystemExit`, so tha
 SIGINT and SIGTERM reach all processes of a terminal or a service at once. This one ignores them, so that running
 handlers can finish while their node stops.
 
-Only the standard library is imported here, so that a process starts fast.
+Each message to the node starts with `LOG` or `RESULT`.
+
+Only the standard library is imported at first, because agentbus may be found only by the paths of the program.
 """
 
 from __future__ import annotations
@@ -19,15 +21,18 @@ import signal
 import sys
 import threading
 import time
-import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from types import CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, cast
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
 
+    from ._work_logs import LogForwarder
+
+LOG, RESULT = b"L", b"R"
 GRACE_S = 1.0
 """Seconds that an interrupted function has for its `finally` blocks."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -45,6 +50,11 @@ def result_of(function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
         elif isinstance(value, CoroutineType):
             cast("CoroutineType[Any, Any, Any]", value).close()
             raise TypeError("the function of ctx.work has returned a coroutine: await that in place of ctx.work")
+    except (SystemExit, KeyboardInterrupt) as ending:  # raised in the handler, it would end the node's event loop
+        what = f"called sys.exit({ending.code!r})" if isinstance(ending, SystemExit) else "raised KeyboardInterrupt"
+        error = RuntimeError(f"the function of ctx.work {what}")
+        error.__cause__ = ending
+        return None, error.with_traceback(ending.__traceback__)
     except BaseException as error:
         return None, error
     return value, None
@@ -82,39 +92,39 @@ def _import_main(main: dict[str, str]) -> None:
         ) from error
 
 
-def _answer(payload: bytes, main: dict[str, str]) -> bytes:
+def _answer(payload: bytes, main: dict[str, str], logs: LogForwarder) -> bytes:
     """Runs a pickled function; the pickled result."""
     source = io.BytesIO(payload)
-    name = pickle.load(source)
+    name, settings = pickle.load(source)
+    logs.apply(settings)
     try:
         function, args = _Reader(source, main).load()
     except ImportError as error:
-        return _packed((None, error))
+        return _packed(error)
     except Exception as error:
         text = f"{name} or an argument can't be read in the process of ctx.work: {type(error).__name__}: {error}"
-        return _packed((None, TypeError(f"{text}: put what it needs into a module")))
+        return _packed(TypeError(f"{text}: put what it needs into a module"))
+    logs.apply(settings)  # importing the program may have configured structlog again
     value, raised = result_of(function, args)
     if raised is not None:
-        raised.add_note(f"In the process of ctx.work:\n{''.join(traceback.format_exception(raised)).rstrip()}")
-        return _packed((None, raised))
+        return _packed(raised)
     try:
         return pickle.dumps((value, None), pickle.HIGHEST_PROTOCOL)
     except Exception as error:
         text = f"what {name} returned can't be sent back from its process: {error}: return plain values"
-        return _packed((None, TypeError(text)))
+        return _packed(TypeError(text))
 
 
-def _packed(failure: Result) -> bytes:
-    """A pickled error; one of the same text if it can't be pickled and read again."""
+def _packed(error: BaseException) -> bytes:
+    """The pickled result of a function that failed. A `RuntimeError` replaces an error that cannot be rebuilt."""
+    from agentbus.runtime._work_errors import dumps, portable
+
     with suppress(Exception):
-        payload = pickle.dumps(failure, pickle.HIGHEST_PROTOCOL)
+        payload = dumps((None, portable(error)))
         pickle.loads(payload)
         return payload
-    error = failure[1]
-    plain = RuntimeError(f"{type(error).__name__}: {error}")
-    for note in getattr(error, "__notes__", ()):
-        plain.add_note(str(note))
-    return pickle.dumps((None, plain), pickle.HIGHEST_PROTOCOL)
+    plain = RuntimeError(f"{type(error).__name__}: {error}").with_traceback(error.__traceback__)
+    return dumps((None, portable(plain)))
 
 
 class _Asker:
@@ -124,6 +134,12 @@ class _Asker:
         self.pipe = pipe
         self.gone = False
         self.asked: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        self._sending = threading.Lock()
+
+    def send(self, kind: bytes, payload: bytes) -> None:
+        """Sends a result or a log entry, from any thread."""
+        with self._sending:
+            self.pipe.send_bytes(kind + payload)
 
     def read(self) -> None:
         """Takes functions until the other side is gone, then ends this process."""
@@ -162,8 +178,11 @@ def main() -> None:
     with suppress(EOFError, OSError):
         sys.path[:], sys.argv, main_module = pickle.loads(pipe.recv_bytes())
         threading.Thread(target=asker.read, name="asker", daemon=True).start()
+        from agentbus.runtime._work_logs import LogForwarder
+
+        logs = LogForwarder(partial(asker.send, LOG))
         while not asker.gone:
-            pipe.send_bytes(_answer(asker.asked.get(), main_module))
+            asker.send(RESULT, _answer(asker.asked.get(), main_module, logs))
 
 
 if __name__ == "__main__":

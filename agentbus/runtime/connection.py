@@ -132,6 +132,7 @@ class Connection:
             if not crash:
                 await self.bus.end_shared()
             self.bus.close(crash=crash)
+            self.reporting.flush()
         if crash:
             await self.transport.close(timeout_s=0.0)
         else:

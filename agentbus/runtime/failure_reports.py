@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextvars import copy_context
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
 from ..messaging.messages import AgentFailed, clip
-from ..observability.rate_limited_log import Reports
+from ..observability.rate_limited_log import EVERY_S, REMEMBER, Key, Reports
 from ..observability.tracebacks import traced
 
 if TYPE_CHECKING:
@@ -31,7 +33,11 @@ class Reporting:
         self._node = node
         self._log = log
         self._publish = publish
-        self._reports = Reports(asyncio.get_running_loop())
+        self._loop = asyncio.get_running_loop()
+        self._reports = Reports(self._loop)
+        self._withheld: dict[Key, Callable[..., object]] = {}  # losses that the rate limit has kept out of the log
+        self._timer: asyncio.Handle | None = None
+        self._context = copy_context()
         self.coalesced_messages = 0
 
     def behavior_failed(self, agent: str, behavior: str, error: Exception, decision: str) -> None:
@@ -60,26 +66,68 @@ class Reporting:
 
     def messages_dropped(self, agent: str, behavior: str, count: int, why: str) -> None:
         """Messages were given up without being handled."""
-        total = self._reports.due(("dropped", agent, behavior), count)
-        if total:
-            self._log.warning("messages dropped", agent=agent, behavior=behavior, count=total, why=why)
+        self._count_loss(
+            ("dropped", agent, behavior), count, "messages dropped", agent=agent, behavior=behavior, why=why
+        )
+
+    def dropped_at_stop(self, agent: str, behavior: str, count: int) -> None:
+        """Logs the number of live events that a stop has dropped from one behavior."""
+        self._log.warning("messages dropped", agent=agent, behavior=behavior, count=count, why="its agent is stopping")
+
+    def concurrency_exhausted(self, agent: str, behavior: str, concurrency: int, waited_s: float) -> None:
+        """Logs that a request has waited long for a free handler."""
+        self._log.warning(
+            "requests are waiting because `concurrency` is exhausted",
+            agent=agent,
+            behavior=behavior,
+            concurrency=concurrency,
+            waited_s=round(waited_s, 1),
+            remedy="raise @rpc(concurrency=...), or host the agent on more nodes",
+        )
+
+    def stream_unread(self, agent: str, behavior: str, reader: str, blocked_s: float, *, ended: bool) -> None:
+        """Logs that the reader of a streaming reply has taken nothing for a long time."""
+        event = f"a streaming reply {'was ended' if ended else 'is blocked'} because it is not read"
+        remedy = "the reader must leave its `async with` block when it stops reading; @rpc(unread_s=...) sets the limit"
+        values = {"agent": agent, "behavior": behavior, "reader": reader, "blocked_s": blocked_s, "remedy": remedy}
+        self._count_loss((event, agent, behavior), 1, event, **values)
 
     def unheard(self, agent: str, count: int) -> None:
         """Messages were sent to an agent that is not there."""
-        total = self._reports.due(("unheard", agent, ""), count)
-        if total:
-            self._log.warning(
-                "messages lost: nobody hears what is sent to this name",
-                to=agent,
-                count=total,
-                remedy="send to an agent that runs (`agentbus ps`); a node without agents hears only answers",
-            )
+        self._count_loss(
+            ("unheard", agent, ""),
+            count,
+            "messages lost: nobody hears what is sent to this name",
+            to=agent,
+            remedy="send to an agent that runs (`agentbus ps`); a node without agents hears only answers",
+        )
 
     def lost(self, subject: str, count: int, error: AgentBusError) -> None:
         """Messages came that are larger than the broker takes, and could not be had whole."""
-        total = self._reports.due(("lost", subject, ""), count)
-        if total:
-            self._log.warning("large messages lost", subject=subject, count=total, error=said(error))
+        self._count_loss(("lost", subject, ""), count, "large messages lost", subject=subject, error=said(error))
+
+    def _count_loss(self, key: Key, count: int, event: str, **values: object) -> None:
+        """Logs a warning with a count. A count that the rate limit withholds is logged within a second."""
+        if total := self._reports.due(key, count):
+            self._withheld.pop(key, None)
+            self._log.warning(event, count=total, **values)
+        elif key in self._withheld or len(self._withheld) < REMEMBER:
+            self._withheld[key] = partial(self._warn, event, **values)
+            if self._timer is None:
+                self._timer = self._loop.call_later(EVERY_S, self.flush, context=self._context)
+
+    def _warn(self, event: str, **values: object) -> None:
+        self._log.warning(event, **values)
+
+    def flush(self) -> None:
+        """Logs the losses that the rate limit has withheld. The node calls this when it stops."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        withheld, self._withheld = self._withheld, {}
+        for key, warn in withheld.items():
+            if total := self._reports.due(key, 0, always=True):
+                warn(count=total)
 
     def stood_still(self, seconds: float) -> None:
         """The event loop did nothing else for so long, while requests waited."""

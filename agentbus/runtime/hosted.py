@@ -38,7 +38,7 @@ class HostedAgents:
 
     def __init__(self, node: Node, drain_s: float) -> None:
         self._node = node
-        self._drain_s = drain_s
+        self.drain_s = drain_s
         self._ends: set[asyncio.Task[None]] = set()  # of single agents: their stop hooks run there
         self.cells: dict[str, AgentCell] = {}
 
@@ -109,7 +109,7 @@ class HostedAgents:
 
     async def _remove(self, cell: AgentCell) -> None:
         if tasks := cell.tasks():
-            await asyncio.wait(tasks, timeout=self._drain_s)
+            await asyncio.wait(tasks, timeout=self.drain_s)
         await cell.end()
         bus = self._node.bus
         if isinstance(cell.agent, Watcher) and bus.watcher is cell.agent:
@@ -119,14 +119,14 @@ class HostedAgents:
     async def drain(self) -> None:
         """Stops all agents in order."""
         bus, loop = self._node.bus, asyncio.get_running_loop()
-        deadline = loop.time() + self._drain_s
+        deadline = loop.time() + self.drain_s
         cells = list(self.cells.values())
         # Step 1: end the subscriptions of all agents at once. The broker may have assigned requests to this node
         # already. After the answer to `flush` all of them have arrived.
         for cell in cells:
             cell.begin_stop()
         with suppress(NotConnected, Unauthorized):
-            await bus.transport.flush(timeout_s=min(1.0, self._drain_s))
+            await bus.transport.flush(timeout_s=min(1.0, self.drain_s))
 
         # Step 2: refuse the requests that wait, and send the answers now. So their senders can ask other nodes while
         # the running handlers go on here.

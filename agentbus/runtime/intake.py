@@ -18,8 +18,10 @@ from ..agents.specs import OnSpec, PolicySpec
 from ..agents.views import AgentView, NodeView
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
+from ..messaging._default_package import warn_of_default_package
 from ..messaging.messages import Pace, full_name, parse_json
 from ..subjects import placed
+from ._replica_probe import ReplicaProbe
 from .worker import EventWorker, Worker, answer
 
 if TYPE_CHECKING:
@@ -55,6 +57,7 @@ class Intake:
         "_cancels",
         "_consumptions",
         "_host",
+        "_probe",
         "_realm",
         "_subscriptions",
         "_unknown",
@@ -72,12 +75,17 @@ class Intake:
         self._answering: dict[str, Worker] | None = None  # by the type of request; made for the first one
         limits = host.port.bus.limits
         self._unknown = Buckets(UNKNOWN, limits.senders) if limits is not None else None
+        self._probe: ReplicaProbe | None = None
         self.unhandled = 0
 
     async def begin(self) -> None:
         """Begins to hear. Raises `StorageFailed`, `NotConnected` when a durable consumer can't be had."""
         host, routes, subjects = self._host, self._realm.routes, self._realm.subjects
         bus = host.port.bus
+        for behavior in (*host.behaviors.rpc, *host.behaviors.on):
+            warn_of_default_package(bus.transport, full_name(behavior.type))
+        if unscoped := [spec.name for spec in host.behaviors.rpc if spec.key is not None and spec.key_scope is None]:
+            self._probe = ReplicaProbe(host, unscoped)  # before this node subscribes, so that only others can answer
         # The agent's own code says which requests need an approval. It must not run in the requester's context.
         find = None if host.behaviors.needs else self._answerer
         self._subscriptions = (bus.listen(subjects.to_agent(host.name), self._directed, "", host.name, find),)
@@ -167,6 +175,8 @@ class Intake:
             self._decided(inbound)
             return
         if kind == PACE:
+            if self._probe is not None:
+                self._probe.received(inbound)
             for index in range(len(inbound.frame.payloads)):
                 answer(host, inbound, index, Pace())
             return

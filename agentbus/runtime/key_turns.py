@@ -4,7 +4,10 @@ A request whose key is being handled waits in the line of that key. The lines ha
 sender that fills them leaves the mailbox to others.
 
 Invariants: of one key at most one request is under way, in the order of arrival; a key is forgotten when its line is
-empty.
+empty, unless it is reserved.
+
+A reserved key does not pass to the next request by itself. `_keys` reserves a key while a thread of its last handler
+still runs, and while this node waits for the key's lease or holds it.
 """
 
 from __future__ import annotations
@@ -31,9 +34,22 @@ class KeyTurns:
         room: how many bytes of them.
         crowded: called with each request that the lines have no room for.
         drop_oldest: whether that is the oldest of its line, or the new one.
+        opened: if given, every key is reserved at its first request, and this function is called with the key.
     """
 
-    __slots__ = ("_crowded", "_drop_oldest", "_limit", "_lines", "_mailbox", "_owners", "_ready", "_room", "_waiting")
+    __slots__ = (
+        "_crowded",
+        "_drop_oldest",
+        "_limit",
+        "_lines",
+        "_mailbox",
+        "_opened",
+        "_owners",
+        "_ready",
+        "_reserved",
+        "_room",
+        "_waiting",
+    )
 
     def __init__(
         self,
@@ -43,6 +59,7 @@ class KeyTurns:
         crowded: Callable[[Inbound, int], None],
         *,
         drop_oldest: bool = False,
+        opened: Callable[[Hashable], None] | None = None,
     ) -> None:
         self._mailbox = mailbox
         self._limit = limit
@@ -52,6 +69,8 @@ class KeyTurns:
         self._lines: dict[Hashable, deque[Taken]] = {}  # a key is in it while one of its requests is under way
         self._ready: deque[tuple[Hashable, Taken]] = deque()  # whose turn has come
         self._owners: dict[object, Hashable] = {}
+        self._opened = opened
+        self._reserved: set[Hashable] = set()
         self._waiting = 0
 
     def __len__(self) -> int:
@@ -59,9 +78,13 @@ class KeyTurns:
         return self._waiting
 
     def __iter__(self) -> Iterator[Taken]:
-        yield from (taken for _, taken in self._ready)
+        yield from self.ready_requests()
         for line in self._lines.values():
             yield from line
+
+    def ready_requests(self) -> Iterator[Taken]:
+        """The requests whose turn has come."""
+        return (taken for _, taken in self._ready)
 
     @property
     def ready(self) -> int:
@@ -87,9 +110,12 @@ class KeyTurns:
                 continue
             line = self._lines.get(key)
             if line is None:
-                self._lines[key] = deque()
-                self._owners[owner] = key
-                return taken
+                line = self._lines[key] = deque()
+                if self._opened is None:
+                    self._owners[owner] = key
+                    return taken
+                self._reserved.add(key)
+                self._opened(key)
             line.append(taken)
             self._hold(taken, 1)
             if self._waiting > self._limit or (self._room < 0 and self._waiting > 1):
@@ -103,25 +129,60 @@ class KeyTurns:
         if owner not in self._owners:
             return
         key = self._owners.pop(owner)
-        line = self._lines[key]
-        if line:
-            self._ready.append((key, line.popleft()))
+        if key not in self._reserved:
+            self._pass_on(key)
+
+    def _pass_on(self, key: Hashable) -> None:
+        if self._lines[key]:
+            self.admit(key)
         else:
             del self._lines[key]
+
+    def key_of(self, owner: object) -> Hashable | None:
+        """The key of the request that `owner` handles, if any."""
+        return self._owners.get(owner)
+
+    def reserve(self, key: Hashable) -> None:
+        """Keeps a key that is in use from passing to the next request."""
+        self._reserved.add(key)
+
+    def unreserve(self, key: Hashable) -> None:
+        """Passes a reserved key to the next request. No request of the key may be under way."""
+        self._reserved.remove(key)
+        self._pass_on(key)
+
+    def waits(self, key: Hashable) -> bool:
+        """Whether a request waits in the line of a key."""
+        return bool(self._lines.get(key))
+
+    def admit(self, key: Hashable) -> None:
+        """Gives the turn to the first request in the line of a key."""
+        self._ready.append((key, self._lines[key].popleft()))
+
+    def put_back(self, key: Hashable) -> None:
+        """Reverses `admit` for a request that no owner has taken."""
+        found = next(entry for entry in self._ready if entry[0] == key)
+        self._ready.remove(found)
+        self._lines[key].appendleft(found[1])
+
+    def drain_line(self, key: Hashable) -> list[Taken]:
+        """Removes and returns the requests that wait in the line of a reserved key."""
+        found = list(self._lines[key])
+        self._lines[key].clear()
+        for taken in found:
+            self._hold(taken, -1)
+        return found
 
     def drain(self) -> list[Taken]:
         """Removes and returns all requests that wait in lines."""
         found = [taken for _, taken in self._ready]
-        for key, _ in self._ready:
-            if not self._lines[key]:
-                del self._lines[key]
         self._ready.clear()
         for line in self._lines.values():
             found += line
             line.clear()
         for taken in found:
             self._hold(taken, -1)
-        under_way = set(self._owners.values())
+        under_way = {*self._owners.values(), *self._reserved}
         self._lines = {key: line for key, line in self._lines.items() if key in under_way}
         return found
 

@@ -8,6 +8,9 @@ The task exists only while there is something left to run. An agent without such
 A client can end before its agent: it cancels the task that opened it, which is this one. That cancellation is thrown
 into the lifespans from the last to the first, as it leaves nested ``async with`` blocks. If one of them has an answer
 to it, its agent can't go on, and supervision is told.
+
+A thread of `Context.work` can outlive its cancelled handler, and may still use the agent's resources. So the stop hooks
+and the lifespans wait for such threads first, for a limited time.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from typing import TYPE_CHECKING, Any
 from ..agents.context import Context
 from .clean_context import CleanContexts
 from .ticker import apart, call
-from .worker import let_go
+from .worker import failure_of, let_go
+from .workplaces import Workplaces
 
 if TYPE_CHECKING:
     from ..agents.agent import Agent
@@ -42,7 +46,8 @@ class Life:
         agent: the instance.
         told: called with the name and the error of a method that failed after the agent's last message.
         broke: called with the name and the error of a lifespan that ended before its agent.
-        hook_s: how long each method may take after the last message.
+        hook_s: how long a cancelled method may take to end.
+        closing_s: how long each method may take after the last message; by default `hook_s`.
 
     Attributes:
         begun: whether all that comes before the first message has passed.
@@ -50,12 +55,15 @@ class Life:
         task: where all of it runs.
     """
 
-    def __init__(self, host: AgentView, agent: Agent, told: Told, broke: Told, hook_s: float) -> None:
+    def __init__(
+        self, host: AgentView, agent: Agent, told: Told, broke: Told, hook_s: float, closing_s: float | None = None
+    ) -> None:
         self._host = host
         self._agent = agent
         self._told = told
         self._broke = broke
         self._hook_s = hook_s
+        self._closing_s = hook_s if closing_s is None else closing_s
         self._loop = host.port.bus.loop
         self._open: list[tuple[str, AsyncGenerator[None]]] = []
         self._asked = asyncio.Event()  # to end
@@ -104,7 +112,7 @@ class Life:
             return
         self._asked.set()
         if not self._stopping:
-            self._due_s = self._loop.time() + self._hook_s
+            self._due_s = self._loop.time() + self._closing_s
         if type(self._agent).behaviors.stop and not self._stopping and (self.task is None or self.task.done()):
             self.task = self._task(self._stop(), clean=True)
         if self.task is not None:
@@ -179,28 +187,64 @@ class Life:
     async def _unwind(self, thrown: BaseException) -> tuple[str, Exception] | None:
         """Throws a cancellation into the lifespans, the last first. Returns the first one that has an answer to it, and
         that answer."""
+        if self._open and not self._crashed:
+            await self._wait_for_work(abandoned_only=True)
         while self._open:
             name, steps = self._open.pop()
             try:
-                async with asyncio.timeout(self._hook_s):
+                async with asyncio.timeout(self._closing_s):
                     await steps.athrow(thrown)
             except StopAsyncIteration:
                 return name, RuntimeError(f"{name} has ended while its agent runs")
-            except Exception as error:
-                return name, error
             except asyncio.CancelledError as error:
                 thrown = error
+            except BaseException as raised:  # a group that contains the cancellation is not an `Exception`
+                error = failure_of(raised)
+                if error is None:
+                    raise
+                return name, error
             else:
                 return name, await _twice(name, steps)
         return None
 
     async def _stop(self) -> None:
         self._stopping = True
-        for hook in type(self._agent).behaviors.stop:
+        if hooks := type(self._agent).behaviors.stop:
+            await self._wait_for_work()
+        for hook in hooks:
             await self._last(hook.name, call(getattr(self._agent, hook.name), Context(self._host)))
         await self._close()
 
+    async def _wait_for_work(self, *, abandoned_only: bool = False) -> None:
+        """Waits for functions of `Context.work` that have outlived their handlers. Functions that a lifespan itself
+        still awaits are left to that lifespan.
+
+        Args:
+            abandoned_only: whether handlers are still running, so that their functions do not count.
+        """
+        running = self._host.port.bus.shared(Workplaces).running(self._host.name)
+        calls = [call for call in running if call.abandoned or (call.owner is not None and not abandoned_only)]
+        if not calls or self._abandoned:
+            return
+        log, limit_s = self._host.log, self._closing_s
+        names = sorted({call.name for call in calls})
+        log.warning("waiting for functions of ctx.work before closing resources", functions=names, at_most_s=limit_s)
+        self._due_s = self._loop.time() + limit_s
+        try:
+            await asyncio.wait([call.ended for call in calls], timeout=limit_s)
+        except asyncio.CancelledError:
+            if self._crashed:
+                raise
+            self._uncancel()  # a client has ended meanwhile, and its lifespan reports that when it is closed
+        if names := sorted({call.name for call in calls if not call.ended.done()}):
+            remedy = "give the functions a timeout, or raise drain_s"
+            log.error(
+                "closing resources although functions of ctx.work are still running", functions=names, remedy=remedy
+            )
+
     async def _close(self) -> None:
+        if self._open:
+            await self._wait_for_work()
         while self._open:
             name, steps = self._open.pop()
             await self._last(name, apart(partial(_rest, name, steps)))
@@ -211,13 +255,13 @@ class Life:
             work.close()
             return
         self.step = name
-        self._due_s = self._loop.time() + self._hook_s
-        timer = asyncio.timeout(self._hook_s)
+        self._due_s = self._loop.time() + self._closing_s
+        timer = asyncio.timeout(self._closing_s)
         try:
             async with timer:
                 await work
         except Exception as error:
-            self._told(name, TimeoutError(f"not done within {self._hook_s:g} s") if timer.expired() else error)
+            self._told(name, TimeoutError(f"not done within {self._closing_s:g} s") if timer.expired() else error)
         except asyncio.CancelledError:
             if self._crashed:
                 raise

@@ -34,6 +34,7 @@ from ..agents.verbs import Speaker
 from ..approvals import ApprovalDesk
 from ..bidding.job_records import JobRecords
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
+from ..given import check_duration
 from ..limits import Limits, Watcher
 from ..messaging.bus import MAX_HOPS
 from ..messaging.messages import EPOCH_CHANCE_BITS
@@ -96,6 +97,7 @@ class Node(Speaker):
         name: the node's name.
         epoch: the start time, which identifies this lifetime of the node; see `Context.epoch`.
         peers: the agents that are alive, as far as this node knows.
+        connections: how many times the node has connected to the broker.
 
     Raises:
         ConfigurationError: an argument can't work; the text says what to write.
@@ -110,6 +112,7 @@ class Node(Speaker):
         "_presence",
         "_writers",
         "bus",
+        "connections",
         "epoch",
         "name",
         "peers",
@@ -138,6 +141,7 @@ class Node(Speaker):
     ) -> None:
         check_url(url)
         check_agents(agents)
+        check_duration("drain_s", drain_s)
         if url is not None and transport is not None:
             raise ConfigurationError("Node takes a url or a transport, not both")
         if identity is not None and transport is not None:
@@ -170,6 +174,7 @@ class Node(Speaker):
             durable=durable,
             limits=limits,
         )
+        self.connections = 0
         self._agents = agents
         self._log: late.FilteringBoundLogger | None = None
         self._course = Course(self.name, self._stop)
@@ -194,6 +199,7 @@ class Node(Speaker):
             NotConnected, Unauthorized, ServerFailed: there is no broker, or it refused the node.
             AgentStopped: an agent could not start. The node is stopped again.
         """
+        check_duration("timeout_s", timeout_s)
         self._course.begin()
         try:
             await self._transport.connect(timeout_s=timeout_s, watcher=self._on_link)
@@ -401,6 +407,11 @@ class Node(Speaker):
         return self._transport
 
     @property
+    def drain_s(self) -> float:
+        """Seconds that running handlers may continue after a stop."""
+        return self._hosted.drain_s
+
+    @property
     def electorate(self) -> Electorate | None:
         """The identities that vote in the realm. None without an identity: votes are counted by name then."""
         return self._identity.electorate if self._identity is not None else None
@@ -473,6 +484,8 @@ class Node(Speaker):
             self._course.end()
 
     def _on_link(self, state: LinkState, why: str) -> None:
+        if state is LinkState.CONNECTED:
+            self.connections += 1
         expected = state in (LinkState.CONNECTED, LinkState.CONNECTING) or self._course.state in ("stopping", "stopped")
         (self.log.info if expected else self.log.warning)("link", state=state.value, why=why)
 

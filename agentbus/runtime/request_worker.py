@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Hashable, Iterator
+from collections.abc import Collection, Hashable, Iterator
 from inspect import iscoroutine
+from itertools import chain
 
 from ..agents.context import Context
 from ..agents.middleware import Handler
@@ -22,7 +23,9 @@ from ..messaging.inbound import TIMEOUT_MS, Inbound
 from ..messaging.messages import full_name
 from ..messaging.pending import FIRST_S, LONG_S, Accepted, Handling, key_of
 from ..messaging.port import Port
-from .key_turns import KeyTurns, Taken
+from ._keys import NodeKeys, RealmKeys
+from ._stalls import QueueTimer
+from .key_turns import Taken
 from .mailbox import begun_now
 from .next_turns import NextTurns
 from .speech import SpeakingContext, Speech, Spoken, speech_for
@@ -36,23 +39,38 @@ def _cut_off(host: AgentView) -> AgentBusError:
     """The answer to a requester whose handler was cancelled from outside."""
     if host.restarting:
         return Busy(f"agent {host.name!r} was restarted meanwhile: try again")
-    return HandlerFailed("the agent was stopped meanwhile", error_type="Cancelled")
+    error = HandlerFailed("the agent was stopped meanwhile", error_type="Cancelled")
+    error.retryable = True  # another node, or the next process, can handle the request
+    return error
 
 
 class RequestWorker(Worker):
     """Runs an `@rpc`."""
 
-    __slots__ = ("_unchecked", "reply_type", "watched")
+    __slots__ = ("_queue_timer", "_unchecked", "keys", "reply_type", "watched")
     spec: RpcSpec
 
     def __init__(self, host: AgentView, spec: RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self.reply_type = spec.reply
         self.watched = False
+        self._queue_timer: QueueTimer | None = None
         self._unchecked = self._buckets is None and spec.key is None and not spec.approval
+        self.keys: NodeKeys | None = None
         if spec.key is not None:
-            oldest = spec.overflow == "drop_oldest"
-            self.turns = KeyTurns(self.mailbox, spec.mailbox, spec.mailbox_bytes, self._crowded, drop_oldest=oldest)
+            self.keys = (RealmKeys if spec.key_scope == "realm" else NodeKeys)(self)
+            self.turns = self.keys.turns
+
+    async def prepare(self) -> None:
+        if self.keys is not None:
+            await self.keys.prepare()
+
+    def after_handlers(self) -> Collection[asyncio.Task[None]]:
+        return () if self.keys is None else self.keys.releasing()
+
+    def abort(self) -> None:
+        if self.keys is not None:
+            self.keys.abort()
 
     # -- requests that wait ----------------------------------------------------------------------------------------
 
@@ -93,17 +111,30 @@ class RequestWorker(Worker):
     def queued(self) -> int:
         return self.mailbox.size + (len(self.turns) if self.turns is not None else 0)
 
-    def _crowded(self, inbound: Inbound, index: int) -> None:
-        self.reject(inbound, range(index, index + 1), f"{self.spec.mailbox} requests wait for others of their key")
+    def _saturated(self) -> None:
+        super()._saturated()
+        if self._queue_timer is None:
+            self._queue_timer = QueueTimer(self.host, self.spec, self._oldest_s, self._queue_ended)
+        self._queue_timer.start()
+
+    def _oldest_s(self) -> float | None:
+        """The arrival time of the oldest request that waits only for a free handler."""
+        if not self.host.running or len(self.tasks) < self.spec.concurrency:
+            return None
+        waiting = chain(self.mailbox, self.turns.ready_requests() if self.turns is not None else ())
+        return min((inbound.received_s for inbound, _ in waiting), default=None)
+
+    def _queue_ended(self) -> None:
+        self._watches_queue = False
 
     def _key_of(self, inbound: Inbound, index: int) -> Hashable | None:
         """The key of a request; None if it has none, which is answered."""
         spec, message = self.spec, None
         assert spec.key is not None
+        assert self.keys is not None
         try:
             message = self.parse(inbound, index)
-            key = spec.key(message)
-            hash(key)
+            return self.keys.normalize(spec.key(message))
         except ENDING:
             raise
         except BaseException as raised:
@@ -112,11 +143,12 @@ class RequestWorker(Worker):
             )
             self._answer_error(inbound, index, error, parsed=message is not None)
             return None
-        return (key,)  # None is a key, too
 
     def reject_waiting(self, why: str) -> None:
         super().reject_waiting(why)
-        for inbound, index in self.turns.drain() if self.turns is not None else ():
+        if self._queue_timer is not None:
+            self._queue_timer.stop()
+        for inbound, index in self.keys.drain() if self.keys is not None else ():
             self.reject(inbound, range(index, index + 1), why)
 
     # -- requests in their handlers --------------------------------------------------------------------------------
@@ -128,13 +160,10 @@ class RequestWorker(Worker):
         self.tasks[handling.task] = handling
         start = now = time()
         clean, unchanged = context.copy(), self.contexts.unchanged
-        mailbox, turns, speaks = self.mailbox, self.turns, self.spec.parts
+        mailbox, keys, speaks = self.mailbox, self.keys, self.spec.parts
         next_turns = NextTurns(self) if host.port.bus.within_process else None
         while host.running:
-            if turns is not None:
-                taken = turns.next(handling.task, self._key_of)
-            else:
-                taken = mailbox.take() if mailbox.size else None
+            taken = keys.next(handling, self._key_of) if keys is not None else mailbox.take() if mailbox.size else None
             if taken is None:
                 if next_turns is None or not await next_turns:
                     return
@@ -156,6 +185,8 @@ class RequestWorker(Worker):
                     raise
             else:
                 counters.handled += 1
+                if keys is not None:
+                    keys.ended(handling, wanted, failed=False)
                 if reply is None:
                     pass  # its parts were sent
                 elif inbound.foreign:
@@ -231,6 +262,8 @@ class RequestWorker(Worker):
         self, inbound: Inbound, index: int, raised: BaseException, handling: Handling, *, parsed: bool
     ) -> bool:
         """Answers a request whose handler raised. Returns whether the worker ends with it."""
+        if self.keys is not None:
+            self.keys.ended(handling, (inbound, index), failed=True)
         rang = handling.reset()
         # After `reset` the task is not being cancelled any more. So `failure_of` would take that
         # `CancelledError` for a failure of the handler.

@@ -12,19 +12,20 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, aclosing
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..agents.context import Context
 from ..agents.middleware import BEGUN, Handler
-from ..errors import AgentBusError, HandlerFailed, PayloadTooLarge, SchemaMismatch
+from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ..messaging.departures import MOST
 from ..messaging.messages import LastPart, full_name
 from ..messaging.parts import cost
 from ..messaging.pending import BEAT_S, Handling
 from ..messaging.port import serialize
-from .worker import SLICE_S
+from ._generators import drive
+from ._stalls import UnreadTimer
+from .worker import SLICE_S, answer
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -80,10 +81,7 @@ class Speech(ABC):
         if self._failed is not None and self.parts:
             raise self._failed
         try:
-            async with AsyncExitStack() as closing:
-                if hasattr(parts, "aclose"):
-                    await closing.enter_async_context(aclosing(cast("Any", parts)))
-                await self._say_all(parts)
+            await drive(parts, self._say_all)
         except BaseException as error:
             self._failed = error
             if self.parts and isinstance(error, AgentBusError):
@@ -154,6 +152,7 @@ class FramedSpeech(Speech):
         self._until = frame.asking.window if frame.asking is not None else 0
         self._used = 0
         self._room: asyncio.Future[None] | None = None
+        self._unread: UnreadTimer | None = None
 
     async def _say_all(self, parts: AsyncIterator[Message]) -> None:
         port, lane, sequence, kind = self.host.port, self._lane, self._sequence, self.spec.reply
@@ -188,20 +187,51 @@ class FramedSpeech(Speech):
         port, hops = self.host.port, self._lane.hops
         if port.bus.departures is None:
             raise PayloadTooLarge(f"part {number} of {len(payload)} bytes is more than the broker takes")
-        large = await port.bus.departures.pack(self._lane.type_name, payload, self._lane.subject)
+        try:
+            large = await port.bus.departures.pack(self._lane.type_name, payload, self._lane.subject)
+        except asyncio.CancelledError:
+            # The generator may continue after a timeout of its own. Then the chunk must not be missing.
+            if self.host.running and not self.handling.rang:
+                await self._say_large(payload, number)
+                self.parts = number
+                self._used += cost(payload)
+            raise
         lane = port.parts_lane(self._lane.subject, full_name(large), hops)
         port.say(lane, serialize(large), self._sequence, number)
 
     async def _credited(self) -> None:
+        if self._unread is None and not self.spec.durable:
+            self._unread = UnreadTimer(self.host, self.spec, self.inbound.frame.source, self._end_unread)
         while self._used >= self._until:
             self._go_on()
+            if self._unread is not None:
+                self._unread.blocked()
             self._room = self.host.port.bus.loop.create_future()
             await self._room
 
     def credit(self, until: int) -> None:
-        self._until = max(self._until, until)
+        if until <= self._until:
+            return
+        self._until = until
+        if self._unread is not None:
+            self._unread.progressed()
         if self._room is not None and not self._room.done():
             self._room.set_result(None)
+
+    def close(self) -> None:
+        super().close()
+        if self._unread is not None:
+            self._unread.close()
+
+    def _end_unread(self) -> None:
+        """Cancels the generator. If the reader ever continues, it gets an error after the chunks that it has."""
+        text = (
+            f"{self.host.name}.{self.spec.name} ended its reply, because the reader took nothing for "
+            f"{self.spec.unread_s:g} s. Ask again, or raise `unread_s` of the @rpc."
+        )
+        self._over = True
+        answer(self.host, self.inbound, self.index, DeadlineExceeded(text))
+        self.handling.stop()
 
     def _end(self) -> None:
         self.host.port.say(self._lane, LastPart(parts=self.parts).SerializeToString(), self._sequence, 0)
@@ -339,7 +369,7 @@ def speech_for(host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, han
 def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
     """The handler of a method that answers in parts. It returns after the last one."""
 
-    async def answer(message: Message, ctx: Context) -> Any:
+    async def handler(message: Message, ctx: Context) -> Any:
         outcome = method(message, ctx)
         if isawaitable(outcome):
             outcome = await outcome
@@ -351,4 +381,4 @@ def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
             )
         return await ctx.speech.give(outcome)
 
-    return answer
+    return handler

@@ -127,6 +127,7 @@ class Worker(ABC):
         "__weakref__",
         "_buckets",
         "_fresh",
+        "_watches_queue",
         "beginnings",
         "contexts",
         "counters",
@@ -153,6 +154,7 @@ class Worker(ABC):
         self.tasks: dict[asyncio.Task[None], Handling | None] = {}
         self.turns: KeyTurns | None = None
         self.idle = 0
+        self._watches_queue = False  # whether `_saturated` has been called for the present queue
         self._fresh: set[asyncio.Task[None]] | None = None  # of these, those that have taken nothing yet
         self.contexts = host.port.bus.shared(CleanContexts)
         self.beginnings = host.port.bus.shared(Beginnings)
@@ -235,6 +237,12 @@ class Worker(ABC):
             self.beginnings.woken.setdefault(self, self.beginnings.tasks)
         if len(self.tasks) < self.spec.concurrency:
             self.resume()
+        elif not self._watches_queue:
+            self._saturated()
+
+    def _saturated(self) -> None:
+        """Called when a message has to wait because all handlers are busy."""
+        self._watches_queue = True
 
     def refuse_unsigned(self, inbound: Inbound) -> None:
         """Refuses unsigned messages, and answers unsigned requests."""
@@ -260,6 +268,8 @@ class Worker(ABC):
             busy = len(self.tasks) - len(self._fresh or ()) - self.idle
             ready = self.mailbox.size if self.turns is None else self.mailbox.size + self.turns.ready
             wanted = min(self.spec.concurrency, busy + ready)
+            if busy + ready > wanted and not self._watches_queue:
+                self._saturated()
             while len(self.tasks) < wanted:
                 context = self.contexts.fresh()
                 task = self.host.port.bus.loop.create_task(self._begin(context), name=self.spec.name, context=context)
@@ -305,6 +315,18 @@ class Worker(ABC):
         while self.mailbox.waiting:
             inbound, index = self.mailbox.take()
             self.reject(inbound, range(index, index + 1), why)
+
+    async def prepare(self) -> None:  # noqa: B027 - most workers have nothing to do
+        """Called once before the agent starts. Raises an error if the behavior cannot work on this node."""
+
+    def abort(self) -> None:  # noqa: B027
+        """Called when the agent ends as if its process had crashed."""
+
+    def begin_stop(self) -> None:  # noqa: B027
+        """Called when the agent starts to stop."""
+
+    def end_stop(self) -> None:  # noqa: B027
+        """Called when the agent has stopped."""
 
     def halt(self, why: str) -> None:
         """Begins no further message. Running handlers go on."""
@@ -358,12 +380,13 @@ class EventWorker(Worker):
     do so for each message would take a twentieth of its time.
     """
 
-    __slots__ = ("_left", "_unsettled")
+    __slots__ = ("_dropped_at_stop", "_left", "_unsettled")
 
     def __init__(self, host: AgentView, spec: OnSpec | RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self._left = _NOTHING  # of the frame in hand: those that have not begun
         self._unsettled = 0  # how many there were at the last `_settle`
+        self._dropped_at_stop: int | None = None  # None unless the agent is stopping
 
     def _settle(self) -> None:
         left = length_hint(self._left)
@@ -378,6 +401,21 @@ class EventWorker(Worker):
     def waiting(self) -> int:
         self._settle()
         return self.mailbox.size
+
+    def begin_stop(self) -> None:
+        self._dropped_at_stop = self._dropped_at_stop or 0
+
+    def end_stop(self) -> None:
+        count, self._dropped_at_stop = self._dropped_at_stop, None
+        if count:
+            self.host.reporting.dropped_at_stop(self.host.name, self.spec.name, count)
+
+    def reject(self, inbound: Inbound, places: range, why: str) -> None:
+        if self._dropped_at_stop is None:
+            super().reject(inbound, places, why)
+        else:
+            self.counters.dropped += len(places)
+            self._dropped_at_stop += len(places)
 
     def halt(self, why: str) -> None:
         self.mailbox.halted = True
@@ -451,7 +489,7 @@ class EventWorker(Worker):
                     missed += 1
                     error = failure_of(raised)
                     if error is None:  # this task is being cancelled
-                        counters.dropped += 1
+                        self.reject(inbound, range(index, index + 1), "its handler was cancelled")
                         raise
                     if isinstance(error, AgentBusError):
                         counters.refused += 1

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from .computing import Workplace
+    from .computing import RunningCall, Workplace
 
 
 class Workplaces:
@@ -28,6 +28,11 @@ class Workplaces:
 
             found = self._by_agent[agent] = Workplace(agent, self._bus.loop)
         return found
+
+    def running(self, agent: str) -> list[RunningCall]:
+        """The functions that run for that agent now."""
+        found = self._by_agent.get(agent)
+        return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
 
     def close(self, agent: str) -> None:
         """Ends what that agent keeps without need, if it has ever computed."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 
 from ...errors import ConfigurationError
+from ...given import check_duration
 
 LONGEST_ELECTION_S = 10.0
 """Seconds that a stream may be without a leader, by which no live holder may lose a lease."""
@@ -36,6 +37,8 @@ class LeaseConfig:
     ttl_s: float | None = None
 
     def __post_init__(self) -> None:
+        for field in fields(self):
+            check_duration(field.name, getattr(self, field.name) or 0.0)
         if min(self.renew_s, self.poll_s, self.retry_s, self.ask_s) <= 0:
             raise ConfigurationError(f"{self}: renew_s, poll_s, retry_s and ask_s are seconds above 0")
         if self.stale_s <= LONGEST_ELECTION_S + self.renew_s:

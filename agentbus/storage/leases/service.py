@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
+from ...given import check_duration
 from .codec import decode, encode
 from .config import LeaseConfig
 from .machine import LeaseMachine
@@ -94,6 +95,7 @@ class Lease:
 
     async def held(self, *, timeout_s: float) -> int:
         """Waits until it is held and returns the token. Raises `DeadlineExceeded`."""
+        check_duration("timeout_s", timeout_s)
         try:
             async with asyncio.timeout(timeout_s):
                 while self.token is None:
@@ -107,6 +109,7 @@ class Lease:
 
     def want(self, *, patience_s: float = 0.0) -> None:
         """Wants it, or wants it with another patience."""
+        check_duration("patience_s", patience_s)
         self._tell(Want(patience_s=patience_s))
 
     def leave(self) -> None:
@@ -124,6 +127,16 @@ class Lease:
             async with asyncio.timeout(timeout_s):
                 while self.token is not None:
                     await self.lost.wait()
+
+    async def withdraw(self, *, timeout_s: float = 2.0) -> None:
+        """Like `release`, but also waits for a write that may still acquire the lease, and gives that lease back."""
+        self.leave()
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=timeout_s)
+
+    def sure_for(self, seconds: float) -> bool:
+        """Whether it is held, and no other agent can find it stale within that time."""
+        return self._machine.sure(asyncio.get_running_loop().time() + seconds)
 
     # -- inside ----------------------------------------------------------------------------------------------------
 

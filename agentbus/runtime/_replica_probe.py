@@ -1,0 +1,77 @@
+"""Warns when an agent whose `key=` has no `key_scope` starts on a second node.
+
+The new agent sends an empty request to its own name just before it subscribes to that name. An answer proves that
+another node hosts the agent. Every role that may host agents may send this request, and older nodes answer it too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ..errors import AgentBusError
+from ..messaging.messages import Pace
+from ..messaging.pacing import Question
+
+if TYPE_CHECKING:
+    from ..agents.views import AgentView
+    from ..messaging.call import Call
+    from ..messaging.inbound import Inbound
+
+TIMEOUT_S = 30.0
+"""Seconds in which another node has to answer."""
+ATTEMPTS = 10
+"""How often the request is sent if the subscription overtakes it, so that the agent receives it itself."""
+
+
+class ReplicaProbe:
+    """Sends the request at once, and logs at most one warning.
+
+    Args:
+        host: the agent that is starting.
+        behaviors: the names of its behaviors that have `key` without `key_scope`.
+    """
+
+    def __init__(self, host: AgentView, behaviors: Sequence[str]) -> None:
+        self._host = host
+        self._behaviors = behaviors
+        self._attempts = 0
+        self._answered_itself = False
+        self._ask()
+
+    def _ask(self) -> None:
+        name, port = self._host.name, self._host.port
+        bus = port.bus
+        self._attempts += 1
+        self._answered_itself = False
+        call = Question(bus.loop.create_future(), name, self, TIMEOUT_S)
+        call.begin(bus.deadlines, bus.loop.time() + TIMEOUT_S)
+        try:
+            port.ask(port.route_to(Pace(), Pace, name, 0), Pace(), call, TIMEOUT_S, "")
+            bus.end_turn()
+        except AgentBusError as error:
+            call.fail(error)
+
+    def received(self, inbound: Inbound) -> None:
+        """Called with each `Pace` request that the agent receives."""
+        if (inbound.frame.source, inbound.frame.epoch) == (self._host.name, self._host.epoch):
+            self._answered_itself = True
+
+    def check_no_more(self) -> None:
+        """See `Asker`. The error of an older node is an answer like any other."""
+
+    def answered(self, call: Call, error: AgentBusError | None) -> None:
+        """See `Asker`."""
+        call.end()
+        self._host.port.bus.calls.remove(call)
+        if error is not None:
+            return
+        if not self._answered_itself:
+            self._host.log.warning(
+                "another node hosts this agent too, and key= holds only within each node unless key_scope is set",
+                behaviors=list(self._behaviors),
+                remedy='write key_scope="realm" to handle one request of a key at a time on all nodes, or '
+                'key_scope="node" to accept this',
+            )
+        elif self._attempts < ATTEMPTS:
+            self._ask()
