@@ -304,10 +304,11 @@ class BudgetExceeded(Refused):
 
 
 class HandlerFailed(RequestFailed):
-    """The handler raised an exception that is no error of agentbus.
+    """The handler raised an exception that is no error of agentbus, or its agent was stopped before it had finished.
 
     Remedy:
-        Mend the handler: the log of its node has the traceback.
+        Fix the handler; the log of its node has the traceback. After a stop, `error_type` is ``"Cancelled"`` and
+        `retryable` is true, so send the request again if its work may be done twice.
 
     Attributes:
         error_type: the name of the exception's class.

@@ -96,7 +96,7 @@ def test_an_old_python() -> None:
             "async def f(self, ask, ctx)",
             "'Ask' is a text, not a message class: write Ask without",
         ),
-        ("@rpc(str, str)", "async def f(self, ask, ctx)", f"write {STRING}, or declare one, as `class Ask(Message): t"),
+        ("@rpc(str, str)", "async def f(self, ask, ctx)", f"write {STRING}, or declare one, as `class Ask(Message,"),
         ("@rpc(Ask, dict)", "async def f(self, ask, ctx)", "declare one, as `class Ask(Message, package="),
         ("@rpc(Ask, Ask)", "def f(self, ask, ctx)", "not a coroutine: write `async def name(self, request, ctx) -> Re"),
         ("@rpc(Ask, Ask)", "async def f(self, ask)", "takes (self, ask): write `async def name(self, request, ctx) ->"),

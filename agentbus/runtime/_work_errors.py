@@ -81,7 +81,7 @@ class _Rebuilt:
         bases = [base for base in type(error).__mro__ if issubclass(base, BaseException)]
         kind = next(base for base in bases if _survives(base))
         builtin = next(base for base in kind.__mro__ if base.__module__ == "builtins" and base in bases)
-        _, given, *rest = builtin.__reduce__(error)
+        _, given, *rest = cast("Any", builtin).__reduce__(error)
         state: dict[str, object] = {**(cast("dict[str, object]", rest[0]) if rest else {}), **_slots(error)}
         state.pop("__notes__", None)
         state = {name: portable(value, depth) for name, value in state.items()}

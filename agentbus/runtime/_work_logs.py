@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from ._work_errors import dumps, portable
 
@@ -56,7 +56,7 @@ def replay(payload: bytes) -> None:
             arguments, method = structlog_call
             getattr(structlog.get_logger(*arguments), method)(values.pop("event", None), **values)
             return
-        error = values["exc_info"]
+        error = cast("BaseException | None", values["exc_info"])
         record = logging.makeLogRecord({**values, "exc_info": None if error is None else (type(error), error, None)})
         logger = logging.getLogger(record.name)
         if logger.isEnabledFor(record.levelno):

@@ -167,8 +167,8 @@ class Workplace:
             result = copy_context().run(_inline, name, function, args, process)
             timer = self._loop.call_later(takes_s, _settle, ended, result)
             return partial(_cut_short, ended, timer) if process else _nothing
+        context = copy_context()  # the logs of a process are replayed in it
         if not process:
-            context = copy_context()
             self._in_thread(ended, name, lambda: _in_short_turns(context, function, args))
             return _nothing
         from .computing_process import ComputingProcess
@@ -176,7 +176,7 @@ class Workplace:
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
             there = ComputingProcess()
-        self._in_thread(ended, name, partial(copy_context().run, _in_process, there, name, function, args))
+        self._in_thread(ended, name, lambda: context.run(_in_process, there, name, function, args))
         kept = True
 
         def keep(_: object) -> None:

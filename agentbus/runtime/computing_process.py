@@ -63,10 +63,10 @@ class ComputingProcess:
             self._pipe.send_bytes(payload)
             while (received := self._pipe.poll(LOOK_S)) or self.alive:  # a forked process may keep the socket open
                 if received:
-                    message = memoryview(self._pipe.recv_bytes())
-                    if message[:1] == RESULT:
-                        return pickle.loads(message[1:])
-                    replay(bytes(message[1:]))
+                    message = self._pipe.recv_bytes()
+                    if message.startswith(RESULT):
+                        return pickle.loads(memoryview(message)[1:])
+                    replay(message[1:])
         status = self._end()
         how = f"by {signal.Signals(-status).name}" if status < 0 else f"with status {status}"
         remedy = (

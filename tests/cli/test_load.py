@@ -140,6 +140,23 @@ async def test_parts_are_counted_and_timed(server: NatsServer, realm: str) -> No
     assert told["more_latencies_ms"]["whole answer, since it was due"]["max"] >= told["latency_ms"]["p50"]
 
 
+@pytest.mark.parametrize("words", [("--rate", "5"), ("--rate", "max", "--in-flight", "5", "--pattern", "parts")])
+async def test_a_test_of_endless_answers_ends_with_their_latencies(
+    server: NatsServer, realm: str, words: tuple[str, ...]
+) -> None:
+    class Ticker(Agent):
+        @rpc(Reading, Reading)
+        async def follow(self, reading: Reading, ctx: Context) -> AsyncIterator[Reading]:
+            while True:
+                yield reading
+                await asyncio.sleep(0.05)
+
+    async with Node(server.url, realm=realm, agents=[Ticker()]):
+        told = await found(server, realm, "ticker", "Reading", "{}", "--timeout", "2", *words)
+    assert (told["answered"], told["open"], told["facts"]["answers left open at the end"]) == (5, 0, 5)
+    assert 0 < told["latency_ms"]["p50"] < 2000
+
+
 @pytest.mark.parametrize(
     ("agent", "words"),
     [("ear", ()), ("ear", ("--topic", "house.kitchen")), ("clerk", ())],

@@ -177,7 +177,7 @@ async def test_a_stop_hook_that_fails_or_hangs_does_not_stop_the_stop(
             await asyncio.Event().wait()
 
     with capture_logs() as logs:
-        async with Node(url, agents=[Bad()]):
+        async with Node(url, agents=[Bad()], drain_s=0.02):
             pass
     failed = [entry["behavior"] for entry in logs if entry["event"] == "behavior failed"]
     assert failed == ["fails", "hangs"]

@@ -210,6 +210,6 @@ def _canonical(key: object) -> str:
             return f"({','.join(map(_canonical, cast('tuple[object, ...]', key)))})"
         case _:
             raise TypeError(
-                f'with key_scope="realm", a key cannot be a {type(key).__name__}. Return a string, bytes, a number, '
+                f'with key_scope="realm", a key cannot have the type {type(key).__name__}. Return a string, bytes, a number, '
                 "a UUID, or a tuple of these from key=."
             )
