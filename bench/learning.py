@@ -3,6 +3,7 @@
 * ``same``: the weights after 20 rounds on handwritten digits with ten clients;
 * ``pace``: rounds a second;
 * ``large``: a round with ten clients and 100 MiB of weights, beside nats-py that moves the same bytes;
+* ``lora``: the bytes of a LoRA round, with ``PYTHONPATH=.venv-interop`` after ``make torch``;
 * ``accuracy``: after 100 rounds, with a coordinator and peer to peer;
 * ``poison``: two of ten clients flip the signs of their changes;
 * ``hidden``: a round whose coordinator sees the sum of the updates only;
@@ -33,6 +34,7 @@ from agentbus.learning import epsilon as ours
 from .learning_digits import Row, accuracy, pace, poison, same
 from .learning_kills import kills
 from .learning_large import hidden, large
+from .learning_lora import lora
 
 
 async def epsilon(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
@@ -48,7 +50,7 @@ async def epsilon(quick: bool, rounds: int, python: str | None) -> AsyncIterator
 
 
 PARTS: dict[str, Callable[[bool, int, str | None], AsyncIterator[Row]]] = {
-    each.__name__: each for each in (same, pace, large, accuracy, poison, hidden, epsilon, kills)
+    each.__name__: each for each in (same, pace, large, lora, accuracy, poison, hidden, epsilon, kills)
 }
 
 
