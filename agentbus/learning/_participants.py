@@ -28,6 +28,8 @@ from .weights import Array, fault
 
 SAMPLES = "samples"
 """The key by which `Learner.evaluate` returns its number of examples."""
+EXTENSIONS = 3
+"""How often a round gets a new deadline, because other learners can take over or because a message was lost."""
 FAILURES = 2
 """A run with noise and sampling ends when every learner has failed this often since the last usable update."""
 
@@ -113,7 +115,7 @@ class Participants:
         ends_s = self._loop.time() + deadline_s
         failed: dict[str, str] = {}
         names: list[str] | None = None
-        second_chance = True
+        extensions = EXTENSIONS
         while True:
             if names is None:
                 self.there = await roster.ready(enough, grace_s, max(LEAST_S, ends_s - self._loop.time()))
@@ -126,17 +128,16 @@ class Participants:
                 return found
             names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
             failed |= {name: why for name, why in found.left_out.items() if why}
-            if found.vector is None and news and len(set(roster.awake) - failed.keys()) >= settings.policy.least:
-                ends_s = self._loop.time() + deadline_s
-                continue
-            if second_chance and self._was_lost(found.outcomes):
-                ends_s, second_chance = self._loop.time() + deadline_s, False
+            others = bool(news) and len(set(roster.awake) - failed.keys()) >= settings.policy.least
+            if extensions and news and (others or self._was_lost(news)):
+                ends_s, extensions = self._loop.time() + deadline_s, extensions - 1
             ends_s = max(ends_s, roster.no_link_s + deadline_s)
             hopeless = set(roster.awake) <= failed.keys() and not {LATE, DIED} & set(failed.values())
             if hopeless or found.vector is not None or self._loop.time() >= ends_s:
                 longer = ": raise deadline_s if they need longer" if LATE in found.left_out.values() else ""
                 raise TooFewReplies(f"round {number} of federation {settings.name!r}: {found.why}{longer}")
-            await asyncio.sleep(grace_s)  # they may still compute for an earlier coordinator, or start again
+            if not others:
+                await asyncio.sleep(grace_s)  # they may still compute for an earlier coordinator, or start again
 
     async def _attempt(
         self, number: int, names: list[str], model: Model, collecting: Collecting, learners: int, ends_s: float
@@ -192,7 +193,8 @@ class Participants:
         """Have all learners that are there evaluate the loaded weights."""
         roster, terms = self._roster, self._settings.terms
         able = [name for name in self.there if roster.told[name].evaluates]
-        names = [name for name in able if name in roster.awake or name not in roster.names]
+        asleep = roster.names.difference(roster.awake)
+        names = [name for name in able if name not in asleep]
         heard, begun_s = Heard({}, {}, {}), self._loop.time()
         while names:
             steps = dict.fromkeys(names, b"")
@@ -220,7 +222,7 @@ class Participants:
             with suppress(ValueError):
                 own = Layout.from_json(told.reply.layout)
                 agreeing.setdefault(frozenset(zip(own.names, own.kinds, strict=True)), []).append(own)
-        majority = max(agreeing.values(), key=len, default=[])
+        majority = max(agreeing.values(), key=len, default=list[Layout]())
         if 2 * len(majority) <= len(self.there) - len(names) + len(heard.replies):
             return layout
         adopted = Counter(layout.adopt(own) for own in majority)

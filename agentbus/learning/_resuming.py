@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -33,14 +32,18 @@ class Checkpoints:
         post: stores the records, and elects the coordinator.
         recall: fetches lost weights from the learners.
         log: receives the warnings.
+        new_id: identifies the training, if this call starts a new training.
     """
 
-    def __init__(self, training: Training, stage: Stage, post: Post, recall: Recall, log: FilteringBoundLogger) -> None:
+    def __init__(
+        self, training: Training, stage: Stage, post: Post, recall: Recall, log: FilteringBoundLogger, new_id: int
+    ) -> None:
         self._training = training
         self._stage = stage
         self._post = post
         self._recall = recall
         self._log = log
+        self._new_id = new_id
         self._before = training.model
         self._relate = partial(training.relate, stage)
 
@@ -105,7 +108,7 @@ class Checkpoints:
         record, before = self._post.record, self._before
         # A model that was released before the first round was saved still counts towards the same account.
         inherited = record.training if record.account is not None else 0
-        training = self._training.joined or inherited or before.identity.training or secrets.randbits(63) + 1
+        training = self._training.joined or inherited or before.identity.training or self._new_id
         identity = replace(before.identity, training=training).with_call(self._stage.place, self._stage.call)
         return replace(before, number=0, identity=identity)
 

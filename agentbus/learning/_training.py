@@ -100,7 +100,7 @@ class Training:
         self.start = self.model = Model(0, start, (), identity)
         self.account = Account() if noisy else None
         self.joined = 0
-        self.stored_frozen = (0, b"")
+        self.stored_frozen: tuple[int, bytes] = (0, b"")
 
     def next_stage(self, plan: str, rounds: int) -> Stage:
         """Describe a new call. A call that repeats the plan of an unfinished call takes the place of that call."""

@@ -138,6 +138,7 @@ class Asker:
         *,
         fits: bool = False,
         scheme: str = "",
+        two_sums: bool = False,
         whole: Collection[str] = (),
     ) -> Heard:
         """Asks several learners at once. See `Round` for the end. Who has not answered by then hears that the answer is
@@ -151,10 +152,12 @@ class Asker:
             terms: when it ends.
             fits: whether they train in a step of a scheme.
             scheme: in the first step of a scheme, its kind.
+            two_sums: whether the scheme sums statistics and counters separately.
             whole: the learners that receive and return the whole model, as learners of version 0.1 do.
         """
         about = LearnRequest(round=number, kind=kind, fits=fits, scheme=scheme)  # pyright: ignore[reportArgumentType]
         about.MergeFrom(self._about)
+        about.two_sums = two_sums
         usual, outdated = self._questions(about)
         loop = asyncio.get_running_loop()
         course = Round(steps, terms, loop.time())
@@ -199,7 +202,8 @@ class Asker:
     def _questions(self, about: LearnRequest) -> tuple[_Question, _Question]:
         """Return the request with the shared arrays, and the request with the whole model."""
         if about.kind in (DESCRIBE, RECALL):  # these requests need no model
-            return (_Question(about, lambda: about, large=False),) * 2
+            question = _Question(about, lambda: about, large=False)
+            return question, question
         keyed = LearnRequest(layout_key=self._set_up.layout_key)
         keyed.MergeFrom(about)
         if not all_trained(self._layout):

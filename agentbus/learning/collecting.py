@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple, Protocol
 
 import numpy as np
@@ -15,6 +16,7 @@ from .codec import FIT, HIDE, to_weights
 from .compression import Compression, for_layout
 from .model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
 from .privacy import Scheme
+from .privacy._two_sums import TwoSumsServer
 from .privacy.masks import Masks
 from .privacy.noise import Noise
 from .round import Terms
@@ -218,8 +220,13 @@ class Hidden:
     async def _sum(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
         outcomes: dict[str, str] = dict.fromkeys(begun.names, "")
         scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
+        trained = begun.layout.trained if set(begun.names).isdisjoint(begun.outdated) else None
+        ask = partial(asker.ask, two_sums=trained is not None, whole=begun.outdated)
         try:
-            server = scheme.server(begun.names, begun.at.size)
+            if trained is None:
+                server = scheme.server(begun.names, begun.at.size)
+            else:
+                server = TwoSumsServer(scheme, begun.names, begun.at, trained)
         except ValueError as error:
             return Collected(None, outcomes, failure=str(error))
         details: dict[str, str] = {}
@@ -229,9 +236,7 @@ class Hidden:
         enough = terms.enough and max(terms.enough, getattr(scheme, "threshold", 2))
         while (messages := server.ask()) is not None:
             step = terms._replace(enough=enough if server.fits else None)
-            heard = await asker.ask(
-                messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind, whole=begun.outdated
-            )
+            heard = await ask(messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind)
             kind = ""
             if server.fits:
                 fitted = heard.replies

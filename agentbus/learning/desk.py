@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from ..agents.context import Context
@@ -31,6 +32,7 @@ from .freight import PIECE, Depot
 from .model import Plan, Update
 from .privacy import Client, client
 from .privacy._policy import Offer, Policy, Privacy
+from .privacy._two_sums import TwoSumsClient, split
 from .privacy.masks import threshold_of
 from .privacy.noise import clip_change
 from .weights import Array, Bytes, Vector, Weights, arrays, packed
@@ -119,7 +121,8 @@ class Desk:
         offer = to_offer(request.offer)
         # The learner checks the hiding by the messages that it answers. It must trust the coordinator for the noise.
         if request.kind == HIDE and request.scheme:
-            threshold = threshold_of(request.step) if request.scheme == "masks" else 0
+            steps = split(request.step) if request.two_sums else [request.step]
+            threshold = min(map(threshold_of, steps)) if request.scheme == "masks" else 0
             offer = offer._replace(scheme=request.scheme, threshold=threshold)
             self._offer = request.run, offer
         elif request.kind == HIDE or request.kind in (PREPARE, DESCRIBE):
@@ -246,7 +249,13 @@ class Desk:
 
     def _hide(self, request: LearnRequest, plan: Plan, name: str) -> tuple[LearnReply, Bytes]:
         if request.scheme:
-            self._hider = client(request.scheme, name)
+            layout, create = self._model.layout, partial(client, request.scheme, name)
+            if request.two_sums and layout.trained is not None:
+                self._hider = TwoSumsClient(create, layout.vector(self._model.weights), layout.trained)
+            elif request.two_sums:  # the threshold was read from two messages
+                raise Refused("the model has no statistics or counters for a second sum")
+            else:
+                self._hider = create()
         if self._hider is None:
             raise Busy(f"{name!r} was started after the round began")
         if not request.fits:

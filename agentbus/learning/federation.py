@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-import secrets
-from collections.abc import AsyncGenerator, Callable, Collection, Iterator
+from collections.abc import AsyncGenerator, Callable, Collection, Generator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -112,6 +111,7 @@ class Federation:
         self._reports = Reports(self.name)
         self._unevaluated: set[str] = set()
         self._post = Post(node, self.name)
+        self._ids = 0
 
     @property
     def weights(self) -> list[Array]:
@@ -175,7 +175,7 @@ class Federation:
             if self._restart:
                 await self._give_up(post)
             log = self._node.log.bind(federation=self.name)
-            checkpoints = Checkpoints(training, stage, post, partial(self._recall, roster), log)
+            checkpoints = Checkpoints(training, stage, post, partial(self._recall, roster), log, self._new_id())
             while True:
                 with suppress(Conflict):  # this coordinator was silent for too long, and another one has taken over
                     if not await checkpoints.resume():
@@ -222,12 +222,18 @@ class Federation:
             )
         return found
 
+    def _new_id(self) -> int:
+        """Return a random number above 0 that a simulation can repeat."""
+        self._ids += 1
+        name = f"federation {self.name} {self._ids} {asyncio.get_running_loop().time()}"
+        return self._node.make_rng(name).getrandbits(63) + 1
+
     async def _give_up(self, post: Post) -> None:
         record, self._restart = await post.give_up(), False
         if record is not None and (record.account is not None or not record.finished):
             old = described(self.name, record)
-            try:  # the first call imports the accountant for seconds, which would stop the heartbeats of this node
-                spent: object = await asyncio.to_thread(old.epsilon) if record.account else math.inf
+            try:
+                spent: object = old.epsilon()
             except ConfigurationError as error:
                 spent = f"unknown ({error})"
             self._node.log.warning(
@@ -235,11 +241,11 @@ class Federation:
             )
 
     @contextmanager
-    def _connected(self, roster: Roster, plan: str, identity: Identity, saved_run: int) -> Iterator[Participants]:
+    def _connected(self, roster: Roster, plan: str, identity: Identity, saved_run: int) -> Generator[Participants]:
         """Provide the learners, and withdraw the weights that were offered to them at the end."""
         about = LearnRequest(
             federation=self.name,
-            run=secrets.randbits(63),
+            run=self._new_id(),
             training=identity.training or 1,
             saved_run=saved_run,
             plan=plan,

@@ -49,7 +49,7 @@ class Roster:
         self._idle_s: dict[str, float] = {}  # the learners that did not compute at the last call, with its time
         self._answered: set[str] = set()  # the learners that replied to the last call
         self._late: set[str] = set()  # the learners that were late when they were last asked
-        self._connections = node.__dict__.get("connections")
+        self._connections = node.connections
         self.names: set[str] = set()
         self.told: dict[str, LearnerHere] = {}
         self.keys: dict[str, bytes] = {}
@@ -123,8 +123,8 @@ class Roster:
 
     def _check_link(self) -> None:
         """Notice a loss of the link that was too short for a roll call to fail."""
-        if not self._node.transport.connected or self._connections != self._node.__dict__.get("connections"):
-            self._connections, self.no_link_s = self._node.__dict__.get("connections"), self._loop.time()
+        if not self._node.transport.connected or self._connections != self._node.connections:
+            self._connections, self.no_link_s = self._node.connections, self._loop.time()
 
     def lose(self, name: str) -> None:
         """A learner has died. If it answers again, it is back."""

@@ -9,8 +9,11 @@ import numpy as np
 import pytest
 
 from agentbus.errors import Unauthorized
+from agentbus.learning import Federation, drop_run, list_runs, noise
 from agentbus.learning.standby import Post, Saved
 from tests.security.realms.world import World
+
+from .toys import Adds, interrupt
 
 
 @pytest.fixture
@@ -40,3 +43,18 @@ async def test_a_coordinator_is_enrolled_for_the_name_of_its_federation(world: W
         async with Post(three, "digits") as post:
             with pytest.raises(Unauthorized, match=r"'three' may not coordinate .* --agent digits"):
                 await post.take()
+
+
+async def test_a_run_with_noise_is_listed_by_all_and_dropped_only_by_its_coordinators(world: World) -> None:
+    async with (
+        world.enroller(),
+        world.node("one", names=("toys",)) as coordinator,
+        world.node("two", names=("a",)) as site,
+    ):
+        await site.add(Adds(1), name="a")
+        await interrupt(Federation(coordinator, [np.zeros(3)], name="toys", enough=1, privacy=noise()), 5, after=2)
+        assert [(run.name, run.round) for run in await list_runs(site)] == [("toys", 2)]
+        with pytest.raises(Unauthorized, match="--agent toys"):
+            await drop_run(site, "toys")
+        assert (await drop_run(coordinator, "toys")).round == 2
+        assert await list_runs(site) == []

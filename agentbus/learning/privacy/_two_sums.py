@@ -63,7 +63,7 @@ class TwoSumsServer:
 
     def take(self, answers: Mapping[str, bytes]) -> None:
         """Process the answers of a step. Raises `ValueError` if the round cannot continue."""
-        parts = {name: _split(answer) for name, answer in answers.items()}
+        parts = {name: split(answer) for name, answer in answers.items()}
         self._first.take({name: first for name, (first, _) in parts.items()})
         self._second.take({name: second for name, (_, second) in parts.items()})
         if differing := set(self._first.ask() or ()) ^ set(self._second.ask() or ()):
@@ -94,7 +94,7 @@ class TwoSumsClient:
 
     def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
         """Answer one message. Raises `ValueError` if the scheme refuses one of its parts."""
-        first, second = _split(data)
+        first, second = split(data)
         if change is None:
             return _join(self._first.answer(first), self._second.answer(second))
         return _join(
@@ -111,7 +111,7 @@ def _join(first: bytes, second: bytes) -> bytes:
     return b"".join((LENGTH.pack(len(first)), first, second))
 
 
-def _split(data: bytes) -> tuple[bytes, bytes]:
+def split(data: bytes) -> tuple[bytes, bytes]:
     """Split a message. A damaged message gives parts that the scheme refuses."""
     end = LENGTH.size + int.from_bytes(data[: LENGTH.size], "little")
     return data[LENGTH.size : end], data[end:]
