@@ -33,6 +33,7 @@ COMMANDS = {
     "approve": "show the calls that wait for a person, and say yes or no",
     "budget": "show what language models have cost, and free what was reserved",
     "session": "show and delete what agents remember of their conversations",
+    "learning": "list the saved runs of federated learning, and give up a run",
     "audit": "verify, prove and show a log that can't be rewritten",
     "why": "show what caused a message, or who did a job, and why",
     "call": "ask an agent, in JSON",
