@@ -52,12 +52,12 @@ class Scale:
         return (self.tokens + 250) / (self.size + 1000)
 
     def tokens_of(self, size: int) -> int:
-        """The tokens of a request of so many bytes."""
-        return round(self.tokens + (size - self.size) * self._per_byte)
+        """The tokens of a request of so many bytes. They are never more than its bytes, whatever was counted."""
+        return min(size, round(self.tokens + (size - self.size) * self._per_byte))
 
     def size_of(self, tokens: int) -> int:
         """The bytes of a request of so many tokens."""
-        return round(self.size + (tokens - self.tokens) / self._per_byte)
+        return max(tokens, round(self.size + (tokens - self.tokens) / self._per_byte))
 
 
 def head(text: str, size: int) -> str:

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from ..agents.context import Context
-from ..errors import ModelRefused, ModelUnavailable
+from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
 from ._sizes import AROUND, Scale, bytes_of, request_size
 from .budgets import Budget, Price, reserve
 from .chat import Call, Heard, Offer, Progress, Provider, Said, Usage
@@ -55,7 +55,7 @@ class Paying:
                     async for piece in it:
                         meter.count(piece)
                         yield piece
-            except (ModelRefused, ModelUnavailable) as error:
+            except (ModelRefused, ModelUnavailable, BudgetExceeded, NoResponders, Busy) as error:
                 was_read = meter.chunks or isinstance(error.__cause__, TimeoutError)
                 meter.usage = meter.usage or (meter.estimate() if was_read else Usage(0, 0))
                 raise
@@ -100,7 +100,7 @@ class _Meter:
     def estimate(self) -> Usage:
         """About what was used so far."""
         size = self._most.asked
-        asked = min(size, max(size // TOKEN_BYTES, self._scale.tokens_of(size)))
+        asked = max(size // TOKEN_BYTES, self._scale.tokens_of(size))
         return Usage(asked, max(self.chunks, self._streamed // TOKEN_BYTES) + AROUND)
 
 

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
+from weakref import ref
 
 from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
@@ -90,7 +91,8 @@ class _Round:
         text = "".join(self.words)
         if not (self.calls or text.strip()):
             return NO_ANSWER
-        return Said("assistant", text, tuple(self.calls), extra=self.extra, counted=(size, max(self.usage.asked, 0)))
+        tokens = int(min(max(self.usage.asked, 0), 1 << 32))
+        return Said("assistant", text, tuple(self.calls), extra=self.extra, counted=(size, tokens))
 
 
 class Turn:
@@ -117,15 +119,26 @@ class Turn:
     def talk(
         self, text: str, tools: Iterable[Given] = (), instructions: str = "", attachments: Sequence[Attachment] = ()
     ) -> AsyncGenerator[Part, None]:
-        """The parts of the answer. If the reader abandons them, they are closed when the session is left.
+        """The parts of the answer. If the reader abandons them, the turn ends before the session is left.
 
         Raises:
             ModelFailed: the model has not answered, or calls tools without end.
             SessionFull, SessionLost, StorageFailed: see `Session.add`.
         """
-        parts = self._talk(text, tools, [Said("system", instructions)] if instructions else [], attachments)
-        self._session.close_later(parts)
-        return parts
+        system = [Said("system", instructions)] if instructions else []
+
+        async def noted() -> AsyncGenerator[Part, None]:
+            await self._session.turns.begin(weak)
+            try:
+                async with aclosing(self._talk(text, tools, system, attachments)) as parts:
+                    async for part in parts:
+                        yield part
+            finally:
+                self._session.turns.end(weak)
+
+        turn = noted()
+        weak = ref(turn)
+        return turn
 
     async def _talk(
         self, text: str, tools: Iterable[Given], instructions: Sequence[Said], attachments: Sequence[Attachment]

@@ -109,7 +109,7 @@ class Negotiation:
         if _names_cap(complaint, sent.longest):
             lower = [number for number in map(int, _NUMBER.findall(complaint)) if number < sent.longest]
             cap = max(lower, default=sent.longest // 2)
-            lasting = lower and not overflow and "afford" not in complaint
+            lasting = lower and not (overflow and overflow.context) and "afford" not in complaint
             yield replace(sent, longest=max(cap, 1), cap=cap if lasting else sent.cap)
         elif sent.longest and (limits := [name for name in LIMITS if name in complaint]):
             for name in sorted(LIMITS, key=limits.__contains__):

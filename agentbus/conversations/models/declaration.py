@@ -135,6 +135,7 @@ class OpenModel:
         """
         if self._bucket is not None:
             await self._wait(self._bucket)
+        await self.prepare()  # which does not count against the timeout
         characters = Characters()
         timeout_s = min(filter(None, (options.timeout_s, self._timeout_s)), default=TIMEOUT_S if self._server else 0.0)
         options = replace(options, settings={**self._settings, **options.settings}, timeout_s=timeout_s)

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from operator import is_
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from ...agents.context import Context
 from ...errors import AgentBusError
 from ...storage.turns.context import TurnContext
 from ..chat import Said
 from ._attachments import Attachments
+from ._open_turns import OpenTurns
 from .archive import Archive
 from .codec import decode, encode
 from .joining import closing, joined
@@ -61,7 +62,7 @@ class Session:
         self._limit = limit
         self.overflow: Overflow = overflow
         self.attachments = Attachments(ctx, archive.store, archive.keep_s)
-        self._turns: list[AsyncGenerator[Any, None]] = []
+        self.turns = OpenTurns()
         self._state = _State()
         self._adding = asyncio.Lock()
         self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # a write that was not answered
@@ -113,16 +114,6 @@ class Session:
         """Updates `said` after a write that was cancelled or not confirmed."""
         if self._unsure is not None:
             await self._was_stored(())
-
-    def close_later(self, turn: AsyncGenerator[Any, None]) -> None:
-        """Has `close_turns` close the parts of a turn."""
-        self._turns = [*(each for each in self._turns if getattr(each, "ag_frame", None)), turn]
-
-    async def close_turns(self) -> None:
-        """Closes the turns that their readers have abandoned, while they can still store their last messages."""
-        for turn in self._turns:
-            if not getattr(turn, "ag_running", False):
-                await turn.aclose()
 
     async def _replace(self, said: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
         old = self._state.said

@@ -79,7 +79,7 @@ async def session(
         try:
             yield found
         finally:
-            await found.close_turns()
+            await found.turns.close()
 
 
 async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> tuple[SessionInfo, ...]:

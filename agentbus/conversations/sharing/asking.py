@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from ...agents.context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
-from ...storage.turns import sub_turn
+from ...storage.turns import TurnInterrupted, sub_turn
 from .._fitting import Window
 from ..chat import DEFAULTS, Heard, Offer, Options, Said
 from ..failures import own_errors
@@ -85,6 +85,8 @@ class SharedModel:
                         if number > got:  # else it came before
                             yield piece
                 return
+            except TurnInterrupted:  # the stream has waited for another host already
+                raise
             except (NoResponders, DeadlineExceeded, Busy, NotConnected):
                 now = self.ctx.now()
                 if number > got or now - begun_s > PATIENCE_S:

@@ -10,7 +10,7 @@ from openai.types.chat import ChatCompletionChunk
 
 from agentbus.conversations.chat import Call, Heard, Usage
 from agentbus.conversations.models.assembling import Assembly
-from agentbus.errors import AnswerBroken
+from agentbus.errors import AnswerBroken, AnswerCutOff, ModelFailed
 
 
 def piece(index: int | None, call: str | None, name: str | None, arguments: str | None) -> dict[str, Any]:
@@ -68,3 +68,39 @@ def test_assembly_joins_an_emoji_that_was_cut_in_two() -> None:
     texts = ["Hi \ud83d", "\ude00!", " gr\u00fc\u00df", "\ude00"]
     chunks = [ChatCompletionChunk.model_construct(choices=[{"delta": {"content": text}}]) for text in texts]
     assert [assembly.take(chunk) for chunk in chunks] == ["Hi ", "\U0001f600!", " gr\u00fc\u00df", "\ufffd"]
+
+
+@pytest.mark.parametrize("index", [None, 0])
+def test_assembly_separates_whole_calls_without_ids(index: int | None) -> None:
+    pieces = [piece(index, None, "f", '{"x": 1}'), piece(index, None, "f", {"x": 2}), piece(index, None, "g", None)]
+    calls = assembled({"tool_calls": pieces})
+    assert calls == [Call("call_0", "f", '{"x": 1}'), Call("call_1", "f", '{"x": 2}'), Call("call_2", "g", "{}")]
+
+
+def test_assembly_takes_a_call_in_the_older_form() -> None:
+    deltas = [{"function_call": {"name": "f", "arguments": '{"x"'}}, {"function_call": {"arguments": ": 1}"}}]
+    assert assembled(*deltas) == [Call("call_0", "f", '{"x": 1}')]
+
+
+def ended(finish: str) -> list[Heard]:
+    assembly = Assembly()
+    assembly.take(ChatCompletionChunk.model_construct(choices=[{"delta": {}, "finish_reason": finish}]))
+    return list(assembly.end())
+
+
+@pytest.mark.parametrize(
+    "finish", ["STOP", "tool_calls", "function_call", "eos", "Eos_Token", "end_turn", "stop_sequence", "tool_use"]
+)
+def test_assembly_accepts_the_finish_reasons_of_complete_answers(finish: str) -> None:
+    assert ended(finish) == []
+
+
+@pytest.mark.parametrize("finish", ["abort", "error", "insufficient_system_resource", "MAX_TOKENS", "SAFETY"])
+def test_assembly_reports_all_other_finish_reasons(finish: str) -> None:
+    with pytest.raises(ModelFailed):
+        ended(finish)
+
+
+def test_assembly_cuts_off_endless_reasoning() -> None:
+    with pytest.raises(AnswerCutOff, match="within 4 MiB"):
+        assembled(*[{"reasoning_content": "x" * 100_000}] * 50)

@@ -52,7 +52,7 @@ async def test_openai_puts_the_pieces_of_several_calls_together() -> None:
     async with served(lambda messages, tools: ["Let me see.", *calls]) as (server, model):
         heard = await answer(model, offers=[LOOKUP])
         assert heard[-2:] == calls
-        said = (*HELLO, Said("assistant", "", tuple(calls)), *(Said("tool", "hot", call_id=id) for id in "ba"))
+        said = (*HELLO, Said("assistant", "", tuple(calls)), *(Said("tool", "hot", call_id=name) for name in "ba"))
         await answer(model, said, [LOOKUP])
     assert server.requests[0]["tools"][0]["function"]["name"] == "lookup"
     asked, _, result = server.requests[1]["messages"][-3:]
