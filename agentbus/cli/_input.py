@@ -39,6 +39,17 @@ def read_input(file: str) -> str:
         raise UsageError(f"{name}, line {line}: not {encoding.upper()}: save the file as UTF-8") from None
 
 
+def read_json_input() -> str:
+    """Return standard input, which must be one JSON value. Raises `UsageError`."""
+    text = read_input("-")
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError) as error:
+        cause = f"is not JSON: {error}" if text.strip() else "is empty"
+        raise UsageError(f"{STANDARD_INPUT} {cause}. Give the request as one JSON value.") from None
+    return text
+
+
 def _limited(source: BinaryIO, name: str) -> bytearray:
     content = bytearray()
     while chunk := source.read(1 << 20):

@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 Rows = Sequence[Sequence[str]]
 
 GAP = "  "
+_NAME_COLUMNS = frozenset({"NAME", "ID", "AGENT", "NODE", "SESSION", "RUN", "BUDGET", "JOB", "DURABLE", "TYPE"})
+"""Columns whose cells a user may type back as arguments."""
 
 
 def on_terminal() -> bool:
@@ -58,7 +60,7 @@ def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> No
 
 def plain_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> str:
     """The table in aligned columns, a row a line, for `grep` and `awk`; an empty cell is a dash."""
-    cells = [list(columns), *([_cell(cell) or "-" for cell in row] for row in rows)]
+    cells = [list(columns), *([cell or "-" for cell in _filtered(columns, row)] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     right = [name in numbers for name in columns]
 
@@ -82,10 +84,13 @@ def rich_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) 
     for name in columns:
         made.add_column(name, justify="right" if name in numbers else "left", overflow="fold")
     for row in rows:
-        made.add_row(*(Text(_cell(cell)) for cell in row))  # Text: a name may hold what looks like markup
+        made.add_row(*map(Text, _filtered(columns, row)))  # Text: a name may hold what looks like markup
     return made
 
 
-def _cell(text: str) -> str:
-    """A cell may be a name that the user types back, so escapes take the shell's form."""
-    return shell_word(text) if needs_escapes(text) else text
+def _filtered(columns: Sequence[str], row: Sequence[str]) -> list[str]:
+    """Pass a row through the terminal filter. In names, the escapes take the shell's form."""
+    return [
+        shell_word(cell) if column in _NAME_COLUMNS and needs_escapes(cell) else printable(cell)
+        for column, cell in zip(columns, row, strict=False)
+    ]

@@ -7,6 +7,7 @@ import gzip
 import io
 import lzma
 import os
+import re
 import tarfile
 import zipfile
 from itertools import chain, islice, repeat
@@ -97,3 +98,10 @@ async def test_detect_scores_a_named_pipe_while_it_is_open(tmp_path):
         async with running("detect", "feed", cwd=tmp_path) as command:
             assert await line(command.stdout) == "timestamp,value,score\n"
             assert (await line(command.stdout)).startswith("1700000000,1,")
+
+
+@pytest.mark.parametrize(("text", "cause"), [("", "is empty"), ('{"a": 1,}', "is not JSON: .* line 1 column")])
+async def test_call_says_what_is_wrong_with_standard_input(text, cause):
+    done = await agentbus("call", "agent", "Type", "-", stdin=text)
+    assert done.status == 2
+    assert re.search(f"standard input {cause}", done.err)

@@ -51,9 +51,10 @@ async def test_an_agents_error_passes_the_filter(server, realm, words):
     assert is_safe(done.out + done.err)
 
 
-def test_a_table_quotes_a_cell_that_needs_escapes():
+def test_a_table_quotes_a_name_that_needs_escapes():
     table = output.plain_table(("NAME",), [(HARMLESS,), ("a\x1bb\n",)])
     assert table.split("\n") == ["NAME", HARMLESS, "$'a\\x1bb\\n'"]
+    assert output.plain_table(("REASON",), [("a\x1bb\nc",)]) == "REASON\na\\x1bb c"
 
 
 def test_an_error_keeps_the_spaces_of_a_name(capsys):

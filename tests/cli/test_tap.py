@@ -155,7 +155,7 @@ async def test_parts_have_their_numbers_and_signs_of_life_their_names(
             first = await line(process.stdout)
             sign = await line_with(process.stdout, "Signs")
             thermometer.more.set()
-            second = await line(process.stdout)
+            second = await line_with(process.stdout, "part 2")
             async for _ in answer:
                 pass
             last = await line_with(process.stdout, "end")

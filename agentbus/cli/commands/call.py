@@ -36,11 +36,11 @@ def execute(arguments: Namespace) -> int:
     """Asks, and prints the answer."""
     import asyncio
 
-    from .._input import read_input
+    from .._input import read_json_input
     from ..asking import ask
 
     agent, kind, text = _words(arguments)
-    asyncio.run(ask(arguments, agent, kind, read_input(text) if text == "-" else text))
+    asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
     return 0
 
 

@@ -7,7 +7,6 @@ wrong options or data; 130 after Ctrl-C, 143 after SIGTERM.
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import sys
 import tempfile
@@ -28,6 +27,7 @@ except ImportError:
 from agentbus import AgentBusError
 from agentbus.demos.interruptible import interruptible
 from agentbus.demos.shuttle.data import BadData, load
+from agentbus.observability._terminal import json_text
 from agentbus.observability.logs import configure
 
 from .crew import MemberFailed
@@ -91,7 +91,7 @@ def run(options: Namespace) -> int:
     if options.picture is not None:
         options.picture.write_text(Drawing(verdict.timeline, plan.brokers, verdict.elapsed_s).svg() + "\n", "utf-8")
     if options.json:
-        print(json.dumps(verdict.as_json()))
+        print(json_text(verdict.as_json(), ensure_ascii=True))
     else:
         show_verdict(console, verdict)
     return 0 if verdict.ok else FAILED
