@@ -13,14 +13,16 @@ if TYPE_CHECKING:
     from .listing import Entry
     from .reader import Reader
     from .service import Content
+    from .store import Verification
 
-__all__ = ["Blob", "Content", "Entry", "Reader"]
+__all__ = ["Blob", "Content", "Entry", "Reader", "Verification"]
 
 MODULES = {
     "Blob": "agentbus.wire.v1.content_pb2",
     "Content": "agentbus.content.service",
     "Entry": "agentbus.content.listing",
     "Reader": "agentbus.content.reader",
+    "Verification": "agentbus.content.store",
 }
 
 if not TYPE_CHECKING:  # a checker that saw this would believe that every name exists

@@ -15,7 +15,8 @@ def living(store: BlockStore, trees: Iterable[Tree]) -> Sequence[Tree]:
     found: list[Tree] = []
     for tree in trees:
         if tree.complete and not tree.pinned and 0 < tree.expires_us <= now_us:
-            store.drop(tree.id)
+            if not store.read_only:
+                store.drop(tree.id)
         else:
             found.append(tree)
     return found
@@ -26,5 +27,5 @@ def holding(store: BlockStore, cid: Cid, realm: str) -> Sequence[Tree]:
     while True:
         trees = store.holds(cid, realm)
         found = living(store, trees)
-        if len(found) == len(trees):
+        if len(found) == len(trees) or store.read_only:
             return found  # else one of equal terms may stand behind one that has expired

@@ -10,6 +10,7 @@ Reference: https://specs.ipfs.tech/ipips/ipip-0499/
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import NamedTuple
 
 from ..errors import ContentInvalid
@@ -127,6 +128,7 @@ class FileWalk:
     def __init__(self, root: Cid, start: int = 0, end: int | None = None) -> None:
         self.size: int | None = None
         """Bytes of the whole file, once the first block was taken."""
+        self._root = root
         self._at, self._end = start, end
         self._left: list[tuple[Cid, int, int | None, int]] = [(root, 0, None, 0)]
         """Next one last: address, offset in the file, bytes that it must hold, depth."""
@@ -135,6 +137,17 @@ class FileWalk:
     def wanted(self) -> Cid | None:
         """The block that `take` needs next."""
         return self._left[-1][0] if self._left else None
+
+    def seek(self, start: int) -> None:
+        """Continues at another offset. The blocks above that offset are wanted again."""
+        self._at = start
+        self._left = [(self._root, 0, None, 0)]
+
+    def upcoming(self, count: int) -> list[tuple[Cid, int]]:
+        """The known blocks that the next `count` bytes need, each with its size, or with 0 if it is a node."""
+        end = max(self._at, self._left[-1][1]) + count if self._left else 0
+        needed = takewhile(lambda left: left[1] < end, reversed(self._left))
+        return [(cid, (size or 0) if cid.codec == RAW else 0) for cid, _, size, _ in needed]
 
     def take(self, block: Buffer) -> Buffer:
         """The bytes of the file that are in this block; none in many.

@@ -102,7 +102,7 @@ class SealedBuilder:
 
 
 class SealedWalk:
-    """Reads an encrypted file from its beginning, as `FileWalk` does others: `take` returns what was encrypted.
+    """Reads an encrypted file, as `FileWalk` does others: `take` returns what was encrypted.
 
     Args:
         root: the file's address.
@@ -123,7 +123,10 @@ class SealedWalk:
         self._root = root
         if self.size < 0 or len(key) != KEY_BYTES:
             raise self._invalid()
+        self._start, self._end = start, end
         self._walk = FileWalk(root, start)
+        self._salt_walk: FileWalk | None = None  # after a seek, the salt may have to be read first
+        self._skip = 0
         self._left = end - start
         self._key = key
         self._cipher: ChaCha20Poly1305 | None = None
@@ -133,7 +136,22 @@ class SealedWalk:
     @property
     def wanted(self) -> Cid | None:
         """The block that `take` needs next."""
-        return self._walk.wanted
+        return (self._salt_walk or self._walk).wanted
+
+    def seek(self, start: int) -> None:
+        """Continues at another offset of the decrypted file."""
+        plain = CHUNK - TAG_BYTES
+        self._number = min((start + SALT_BYTES) // plain, (self._end - self._start - 1) // CHUNK)
+        self._skip = start - max(self._number * plain - SALT_BYTES, 0)
+        self._left = self._end - self._start - self._number * CHUNK
+        self._rest.clear()
+        self._walk.seek(self._end - self._left)
+        needs_salt = self._cipher is None and self._number > 0
+        self._salt_walk = FileWalk(self._root, self._start, self._start + SALT_BYTES) if needs_salt else None
+
+    def upcoming(self, count: int) -> list[tuple[Cid, int]]:
+        """The known blocks that the next `count` bytes need; see `FileWalk.upcoming`."""
+        return [] if self._salt_walk else self._walk.upcoming(self._skip + count)
 
     def take(self, block: Buffer) -> Buffer:
         """The bytes of the file that are in this block; none in many.
@@ -141,6 +159,12 @@ class SealedWalk:
         Raises:
             ContentInvalid: it is no part of this file, or not in its place.
         """
+        if self._salt_walk is not None:
+            self._rest += self._salt_walk.take(block)
+            if self._salt_walk.wanted is None:
+                self._cipher, self._salt_walk = _cipher(self._key, bytes(self._rest)), None
+                self._rest.clear()
+            return b""
         self._rest += self._walk.take(block)
         parts: list[bytes] = []
         while self._rest and len(self._rest) >= (size := min(CHUNK, self._left)):
@@ -154,15 +178,16 @@ class SealedWalk:
         from cryptography.exceptions import InvalidTag
 
         self._left -= len(piece)
-        start = 0
+        start = 0 if self._number else SALT_BYTES
         if self._cipher is None:
-            self._cipher, start = _cipher(self._key, bytes(piece[:SALT_BYTES])), SALT_BYTES
+            self._cipher = _cipher(self._key, bytes(piece[:SALT_BYTES]))
         try:
             opened = self._cipher.decrypt(_nonce(self._number, not self._left), memoryview(piece)[start:], None)
         except InvalidTag:
             raise self._invalid() from None
         self._number += 1
-        return opened
+        skip, self._skip = self._skip, 0
+        return opened[skip:]
 
     def _invalid(self) -> ContentInvalid:
         return ContentInvalid(

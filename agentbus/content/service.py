@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from dataclasses import replace as replaced
 from functools import partial
 from pathlib import Path
 from typing import IO
 
-from ..errors import Closed, ConfigurationError, ContentNotFound, DeadlineExceeded
+from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
 from ..messaging.port import Port
-from .adding import Addition, add, add_stream, name_of, pin
+from ._access import wider_access
+from ._links import Links, Selection
+from .adding import Addition, add, add_stream, address_of, name_of, pin
 from .cid import Buffer, Cid, parse_path
-from .getting import Getting
+from .getting import Getting, leased
 from .listing import Entry, entries, inner
 from .own_thread import in_own_thread
 from .reader import Reader
-from .saving import save
-from .stating import attester_of, origin_of
+from .replicas.shelf import COPIES
+from .saving import check_replaceable, save_in_thread
+from .stating import attester_of, folders_of, origin_of
 from .station import Station, check_readers
-from .store import Tree
+from .store import RECOVERED, BlockStore, Tree, Verification
 from .store._removal import roots_of
 
 Progress = Callable[[int, int], None]
 """Called in the event loop with the bytes that are done, and with all of them; 0 as long as that is unknown."""
+REPAIRS = 16
+"""Damaged items that are fetched at once."""
 
 
 class Content:
@@ -55,13 +60,19 @@ class Content:
         public: bool = False,
         replicas: int = 1,
         made_from: Sequence[str] = (),
+        hidden: bool = False,
+        links: Links = "auto",
+        only_hash: bool = False,
+        wait_s: float | None = None,
         progress: Progress | None = None,
     ) -> str:
-        """Adds data and returns its address. It is kept until `unpin`.
+        """Adds data and returns its address. It is kept until `unpin` or `remove`.
+
+        Everything that is left out of a folder is logged as a warning. Adding content again repairs its damaged blocks,
+        and never takes access away: a warning names those who can still read it.
 
         Args:
-            source: the path of a file or folder, the bytes themselves, or a stream of them. Hidden files of a folder
-                are left out.
+            source: the path of a file or folder, the bytes themselves, or a stream of them.
             readers: the agents that may fetch it, and roles, as ``role:operator``; by default all members of the realm.
             group: encrypts it for the present members of a group, of which an agent of this node is one
                 (`agentbus.security.sealing.GroupMember`). Names in a folder, and sizes, stay visible.
@@ -69,6 +80,11 @@ class Content:
             replicas: how many stores are to have it. `wait_for_replicas` waits for the copies.
             made_from: the addresses of its inputs. A statement of them, the program, this agent and the time goes with
                 the content, signed by the node's identity: ``agentbus content why`` shows it.
+            hidden: whether files and folders whose names start with a dot are added.
+            links: what to do with symbolic links that lead out of a folder. ``"auto"`` follows those of the Hugging
+                Face cache and leaves out the others, ``"follow"`` follows all, and ``"keep"`` stores them as links.
+            only_hash: compute the address, and add nothing.
+            wait_s: wait up to this many seconds for the copies that `replicas` asks for.
             progress: see `Progress`.
 
         Raises:
@@ -78,6 +94,7 @@ class Content:
             ContentStoreFull: no room is left.
             ContentInvalid: an input is no address; or something in a folder is neither file, folder nor link.
             ContentFailed: a file changed while it was read.
+            DeadlineExceeded: the content was added, but has too few copies after `wait_s`.
             OSError: it can't be read.
         """
         if isinstance(source, str):
@@ -88,6 +105,12 @@ class Content:
             raise ConfigurationError(f"readers={names!r}: in a realm without identities anybody can use any name")
         if names and public:
             raise ConfigurationError(f"readers={names!r} and public=True: it is for these readers, or for anybody")
+        if wait_s is not None and replicas < 2:
+            raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
+        selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning)
+        told = self._told(progress)
+        if only_hash:
+            return str(await address_of(source, selection, told, group=group))
         inputs = [await self._own_address(cid) for cid in _addresses(made_from)]
         terms = Tree(
             realm=bus.subjects.realm,
@@ -99,21 +122,33 @@ class Content:
             name=name_of(source) if isinstance(source, Path) else "",
             added_us=bus.clock_us(),
         )
-        state = partial(self._origin, inputs) if inputs else None
         store = await asyncio.to_thread(self._station.store)
+        state = partial(self._origin, store, inputs, made_from) if inputs else None
         addition = await asyncio.to_thread(Addition, store, terms, self._station.hosted, state)
-        told = self._told(progress)
+
+        def warned(root: Cid) -> str:
+            if warning := wider_access(store, root, terms):
+                self._station.log.warning(warning)
+            return str(root)
+
+        def added(source: Path | Buffer | IO[bytes]) -> str:
+            return warned(add(addition, source, told, selection=selection))
+
         try:
             if isinstance(source, AsyncIterable):
-                return str(await add_stream(addition, source, told))
-            if isinstance(source, (Path, Buffer)):
-                return str(await asyncio.to_thread(add, addition, source, told))
-            return str(await in_own_thread(partial(add, addition, source, told), "agentbus: put a stream"))
+                cid = await asyncio.to_thread(warned, await add_stream(addition, source, told))
+            elif isinstance(source, (Path, Buffer)):
+                cid = await asyncio.to_thread(added, source)
+            else:
+                cid = await in_own_thread(partial(added, source), "agentbus: put a stream")
         except asyncio.CancelledError:
             addition.stop()
             raise
+        if wait_s is not None:
+            await self.wait_for_replicas(cid, timeout_s=wait_s)
+        return cid
 
-    def _origin(self, inputs: Sequence[Cid], root: Cid) -> bytes:
+    def _origin(self, store: BlockStore, inputs: Sequence[Cid], made_from: Sequence[str], root: Cid) -> bytes:
         bus, agent = self._port.bus, self._port.source
         return origin_of(
             root,
@@ -123,6 +158,8 @@ class Content:
             realm=bus.subjects.realm,
             made_us=bus.clock_us(),
             attester=attester_of(bus.guard),
+            get=store.get,
+            folders=folders_of(_addresses(made_from)),
         )
 
     def _told(self, progress: Progress | None) -> Progress:
@@ -141,7 +178,7 @@ class Content:
 
     @asynccontextmanager
     async def open(self, cid: str) -> AsyncGenerator[Reader]:
-        """Reads a file from its beginning, while the rest of it is still on its way.
+        """Opens a file for reading and seeking. Its blocks are fetched as they are read.
 
         Raises:
             ContentNotFound: no node that is there has it, or gives it to this agent.
@@ -149,33 +186,37 @@ class Content:
             Unauthorized: it is encrypted for a group, and nobody on this node was a member when it was added.
         """
         async with self._getting(cid) as (got, root):
-            yield Reader(await got.walk(root), got.kept, got.block)
+            reader = Reader(await got.walk(root), got.kept, got.block, prefetch=got.prefetch, fetch_all=got.start_whole)
+            yield reader
+            if got.is_fetching and reader._has_read_all():  # pyright: ignore[reportPrivateUsage]
+                with suppress(ContentFailed):  # a complete copy is served to other nodes
+                    await got.whole()
 
-    async def save(self, cid: str, path: Path, *, progress: Progress | None = None) -> None:
-        """Writes a file or folder to a new path. A file that is there is replaced once the new one is whole.
+    async def save(self, cid: str, path: Path, *, replace: bool = False, progress: Progress | None = None) -> None:
+        """Writes a file or folder. Saving what is already there succeeds.
+
+        A file replaces a file once the new one is whole. A folder needs a new or empty folder.
+
+        Args:
+            replace: make the path equal to the content, and delete whatever else is in it.
+            progress: see `Progress`.
 
         Raises:
             ContentNotFound, ContentInvalid, Unauthorized: as for `open`.
             ContentStoreFull: the store has no room for it.
-            ContentFailed: the path is a folder with files in it, or its disk has no room.
+            ContentFailed: the path holds other content, or its disk has no room; or `replace` names the working folder,
+                the home folder, the store, or a parent of one of them.
             OSError: the path can't be written.
         """
+        if replace:
+            await asyncio.to_thread(check_replaceable, Path(path), self._station.folder)
         async with self._getting(cid, progress) as (got, root):
-            keys = got.keys
             await got.walk(root)  # who can't decrypt a file need not fetch it
             await got.whole()
-        get = partial(_there, self._station, root)
-        stopped = threading.Event()
-
-        def go_on(_: int) -> None:
-            if stopped.is_set():
-                raise Closed("nobody waits for the files any more: what was written of them is removed")
-
-        try:
-            await asyncio.to_thread(save, root, Path(path), get, go_on, partial(keys.walk, get=get))
-        except asyncio.CancelledError:
-            stopped.set()
-            raise
+            store = await asyncio.to_thread(self._station.store)
+            get = partial(_there, store, root)
+            walk = partial(got.keys.walk, get=get)
+            await save_in_thread(root, Path(path), get, walk, replace=replace, make_room=store.make_room_for)
 
     async def fetch(self, cid: str, *, progress: Progress | None = None) -> str:
         """Brings a file or folder into this store. The copy may be removed when room is needed.
@@ -199,15 +240,13 @@ class Content:
     @asynccontextmanager
     async def _getting(self, text: str, progress: Progress | None = None) -> AsyncGenerator[tuple[Getting, Cid]]:
         root, names = parse_path(text)
-        getting = Getting(self._station, self._port, root, None if names else progress)
-        try:
+        async with AsyncExitStack() as stack:
             if names:  # nothing else of the folder is needed
-                root = await inner(root, names, getting.block)
-                await getting.close()
-                getting = Getting(self._station, self._port, root, progress)
-            yield getting, root
-        finally:
-            await getting.close()
+                await stack.enter_async_context(leased(self._station, root))
+                async with aclosing(Getting(self._station, self._port, root, None)) as folder:
+                    root = await inner(root, names, folder.block)
+            await stack.enter_async_context(leased(self._station, root))
+            yield await stack.enter_async_context(aclosing(Getting(self._station, self._port, root, progress))), root
 
     async def _own_address(self, text: str) -> Cid:
         """The address of a file or folder, which may be named by a path."""
@@ -221,9 +260,10 @@ class Content:
 
     async def pin(self, cid: str, *, progress: Progress | None = None) -> None:
         """Keeps content until `unpin`; fetches it first if it is not here. Raises as `fetch`."""
-        root = Cid.parse(await self.fetch(cid, progress=progress))
-        store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
-        await asyncio.to_thread(pin, store, root, realm)
+        async with self._getting(cid, progress) as (got, root):
+            await got.whole()
+            store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
+            await asyncio.to_thread(pin, store, root, realm)
 
     async def unpin(self, cid: str) -> None:
         """Lets content be removed when room is needed, or by ``agentbus content gc``. Raises `ContentNotFound`."""
@@ -247,6 +287,40 @@ class Content:
             self._station.log.warning(
                 f"{root} can still be read as a part of {roots_of(removal.containers)}. Remove that content, too"
             )
+
+    async def verify(self, *, repair: bool = False, progress: Progress | None = None) -> Verification:
+        """Checks every block of the store against its address.
+
+        Args:
+            repair: fetch damaged blocks from other nodes, and take back data that the index does not know. Without it,
+                nothing is changed.
+            progress: see `Progress`.
+        """
+        store = await asyncio.to_thread(self._station.store)
+        found = await asyncio.to_thread(store.verify, repair=repair, progress=self._told(progress))
+        if repair and found.damaged:
+            await self.repair()
+            return replaced(found, damaged=await asyncio.to_thread(store.damaged))
+        return found
+
+    async def repair(self) -> Sequence[str]:
+        """Fetches the blocks that are known to be damaged from other nodes of this realm.
+
+        Returns:
+            The addresses of the content that is still damaged.
+        """
+        store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
+        turns = asyncio.Semaphore(REPAIRS)
+
+        async def fetch(root: Cid) -> None:
+            with suppress(ContentFailed):
+                async with turns:
+                    await self.fetch(str(root))
+
+        damaged = await asyncio.to_thread(store.damaged)
+        roots = {tree.root for tree in damaged if tree.root and tree.realm in (realm, realm + COPIES, RECOVERED)}
+        await asyncio.gather(*map(fetch, roots))
+        return list(dict.fromkeys(str(tree.root) for tree in await asyncio.to_thread(store.damaged)))
 
     async def wait_for_replicas(self, cid: str, *, timeout_s: float = 60.0, progress: Progress | None = None) -> None:
         """Returns when as many stores have some content as `put` was told by ``replicas``.
@@ -280,9 +354,11 @@ def _addresses(made_from: Sequence[str]) -> Sequence[str]:
     return found
 
 
-def _there(station: Station, root: Cid, cid: Cid) -> bytes:
+def _there(store: BlockStore, root: Cid, cid: Cid) -> bytes:
     """A block of some content that was fetched. Blocks."""
-    block = station.store().get(cid)
+    block = store.get(cid)
     if block is None:
-        raise ContentNotFound(f"{root} was removed from the store meanwhile, or damaged: try again")
+        raise ContentNotFound(
+            f"{root} was removed from the store meanwhile, or damaged: try again, or run `agentbus content verify`"
+        )
     return block

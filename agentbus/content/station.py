@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -35,6 +36,17 @@ class _Opened:
 
 _stores: dict[Path, _Opened] = {}
 _lock = threading.Lock()
+_warned: set[str] = set()
+
+
+def _forget_stores() -> None:
+    """A forked child opens stores of its own. The parent's objects hold the parent's tree ids and unfinished writes."""
+    global _lock  # noqa: PLW0603 - a thread of the parent may have held it
+    _lock = threading.Lock()
+    _stores.clear()
+
+
+os.register_at_fork(after_in_child=_forget_stores)
 
 
 def open_store(folder: Path) -> BlockStore:
@@ -43,6 +55,10 @@ def open_store(folder: Path) -> BlockStore:
         opened = _stores.get(folder)
         if opened is None:
             opened = _stores[folder] = _Opened(BlockStore(folder, limit=content_limit(folder)))
+            for warning in opened.store.warnings():
+                if warning not in _warned:
+                    _warned.add(warning)
+                    get_logger("agentbus").warning(warning)
         opened.users += 1
         return opened.store
 
@@ -105,6 +121,7 @@ class Station:
         self.folder = folder or content_folder()
         self._store: BlockStore | None = None
         self._closed = False
+        self._process = os.getpid()
         self._guard = threading.Lock()  # of both
         self.exchange = Exchange(bus, port, self.store, allowed=self._may_fetch, blame=self._blame, used=self._used)
         self.exchange.open()
@@ -113,6 +130,8 @@ class Station:
 
     def store(self) -> BlockStore:
         """The store, opened at the first call. Blocks: call it in a thread. Raises `Closed`."""
+        if os.getpid() != self._process:
+            raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         with self._guard:
             if self._closed:
                 raise Closed("the node was stopped, and has left its content store")
@@ -140,6 +159,8 @@ class Station:
         await asyncio.to_thread(self._leave)
 
     def _leave(self) -> None:
+        if os.getpid() != self._process:
+            return
         with self._guard:
             self._closed = True
             if self._store is not None:

@@ -63,7 +63,7 @@ class Shelf:
         self._rests_until = ended + REST * (ended - began)
         new = tuple(entry for key, entry in self._items.items() if before.get(key) != entry)
         usage = self._store.usage()
-        room = usage.limit - usage.limit // SPARE - usage.pinned
+        room = 0 if self._store.read_only else usage.limit - usage.limit // SPARE - usage.pinned
         return Changes(new, tuple(before.keys() - self._items.keys()), room, frozenset(self._unwanted))
 
     def _look(self) -> dict[int, tuple[Item, Kept]]:

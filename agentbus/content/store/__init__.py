@@ -1,13 +1,15 @@
 """The store: blocks on this machine's disk, shared by all processes of a user.
 
 `segments` are the files with the blocks' bytes, `index` says where each block is, `trees` which content it belongs to.
-`batches` and `writing` make durable what is added, `collecting` removes what nobody keeps. `BlockStore` is all of it.
+`batches` and `writing` make durable what is added, `collecting` removes what nobody keeps. `_leases` says what
+is in use, `_verification` and `_recovery` repair. `BlockStore` is all of it.
 """
 
 from __future__ import annotations
 
 from ._removal import Removal
+from ._verification import Verification
 from .blocks import BlockStore, Usage
 from .trees import RECOVERED, Tree
 
-__all__ = ["RECOVERED", "BlockStore", "Removal", "Tree", "Usage"]
+__all__ = ["RECOVERED", "BlockStore", "Removal", "Tree", "Usage", "Verification"]

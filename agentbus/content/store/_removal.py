@@ -37,7 +37,7 @@ def withdraw(index: Index, root: Cid) -> Removal:
     Raises:
         ContentNotFound: the store has no tree with this root.
     """
-    with index.changing() as db:
+    with index.changing(counted=True) as db:
         removed = _select(db, f"root = ? AND +state <> {DROPPED}", root.to_bytes())
         db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", [(tree.id,) for tree in removed])
         if removed:

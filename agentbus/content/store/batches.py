@@ -7,14 +7,14 @@ then, so that the bytes can be copied if a collection removed the block in betwe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from ...errors import ContentFailed
 from . import trees
-from .index import FIND, Index
+from .index import BLOCK_ID, FIND, Index
 from .segments import Descriptor, Place, Segment, Segments
 
 if TYPE_CHECKING:
@@ -41,6 +41,8 @@ class Batch:
     """Those written."""
     found: dict[bytes, Place] = field(default_factory=dict[bytes, Place])
     """Those that were there, and where."""
+    repaired: set[bytes] = field(default_factory=set[bytes])
+    """Those written because the stored bytes were damaged."""
     opened: dict[int, Descriptor] = field(default_factory=dict[int, Descriptor])
     segments: list[Segment] = field(default_factory=list[Segment])
     """Those written; the last one is the current one."""
@@ -80,48 +82,54 @@ class Batch:
         self.opened.clear()
 
 
-def put(batch: Batch, index: Index, segments: Segments, size: int, data: Buffer) -> Place:
+def put(batch: Batch, index: Index, segments: Segments, size: int, digest: bytes, data: Buffer) -> Place:
     """Writes a block into the batch's segment, or into the next when it has reached `size`. Raises `OSError`."""
     if not batch.segments or batch.segments[-1].end >= size:
         batch.segments.append(_next(batch, index, segments, size))
-    return batch.segments[-1].append(data)
+    return batch.segments[-1].append(digest, data)
 
 
 def _next(batch: Batch, index: Index, segments: Segments, size: int) -> Segment:
     taken = {segment.number for segment in batch.segments}
     with index.reading() as db:
-        rows = db.execute("SELECT number FROM segments WHERE length < ? LIMIT 16", (size,)).fetchall()
+        rows = db.execute("SELECT number FROM segments WHERE length < ?", (size,)).fetchall()
     for (number,) in rows:
         if number not in taken and (segment := segments.lock(number)):
-            end = index.value("SELECT length FROM segments WHERE number = ?", number)  # now nobody changes it
-            if end is not None and end < size:
+            end = index.length(number)  # now nobody changes it
+            if end is not None and end < size and (segments.size(number) == end or is_garbage(index, segments, number)):
                 segment.resume(end)
                 return segment
             segment.release()
     return segments.create()
 
 
+def is_garbage(index: Index, segments: Segments, number: int) -> bool:
+    """Whether the bytes of an idle segment that the index does not know are certain to be uncommitted."""
+    return segments.pending(number) == (index.length(number) or 0) and not index.is_stale()
+
+
 def discard(batch: Batch, index: Index, segments: Segments) -> None:
     """Removes what was written in a batch that is not committed."""
     for segment in batch.segments:
         segment.cut(segment.start)
-        if index.value("SELECT 1 FROM segments WHERE number = ?", segment.number) is None:
+        segment.committed()
+        if index.length(segment.number) is None:
             segments.delete(segment.number)
     batch.done = True
     batch.release()
 
 
-def record(batch: Batch, index: Index, write: Callable[[bytes], Place], now_us: int) -> None:
+def record(batch: Batch, index: Index, write: Callable[[bytes, bytes], Place], now_us: int) -> None:
     """Makes everything in the batch known. Its segments are on the disk already. What is not there any more, or is
     damaged, is in `batch.failed` afterwards.
 
     Args:
-        write: puts a block into the batch's segments.
+        write: puts a block, given by its digest and its bytes, into the batch's segments.
 
     Raises:
         ContentFailed: nothing was changed. OSError: the same.
     """
-    with index.changing() as db:
+    with index.changing(counted=True) as db:
         for tree in batch.begun.values():
             if tree.id not in batch.dropped and tree.id not in batch.finished:
                 trees.save(db, tree, now_us)
@@ -144,9 +152,11 @@ def record(batch: Batch, index: Index, write: Callable[[bytes], Place], now_us: 
                     db, replace(known, root=root, size=size, origin=origin or known.origin, complete=True), now_us
                 )
         batch.failed = touched - alive - batch.dropped
+    for segment in batch.segments:
+        segment.committed()
 
 
-def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[bytes], Place]) -> set[bytes]:
+def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[bytes, bytes], Place]) -> set[bytes]:
     """Writes those blocks anew that were there, and have been collected since. Returns those that are damaged."""
     lost: set[bytes] = set()
     restored = False
@@ -156,7 +166,7 @@ def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[
         place = batch.found[digest]
         data = batch.opened[place.segment].read(place)
         if data is not None and sha256(data).digest() == digest:
-            batch.blocks[digest] = write(data)
+            batch.blocks[digest] = write(digest, data)
             restored = True
         else:
             lost.add(digest)
@@ -167,23 +177,38 @@ def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[
 
 
 def _add(db: Connection, batch: Batch, members: list[tuple[bytes, int]]) -> None:
-    record_lengths(db, batch.segments)
+    record_segments(db, batch.segments)
     new = sorted({digest for digest, _ in members} & batch.blocks.keys())
+    enter(db, {digest: batch.blocks[digest] for digest in new}, members)
     db.executemany(
-        "INSERT INTO blocks(digest, segment, offset, length) SELECT ?1, ?2, ?3, ?4 WHERE NOT EXISTS"
-        " (SELECT 1 FROM blocks WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1)",
-        ((digest, *batch.blocks[digest]) for digest in new),
+        f"UPDATE blocks SET segment = ?2, offset = ?3 WHERE id = ({BLOCK_ID})",
+        [(digest, *batch.blocks[digest][:2]) for digest in batch.repaired],
+    )
+
+
+def enter(db: Connection, blocks: Mapping[bytes, Place], members: list[tuple[bytes, int]]) -> None:
+    """Adds blocks that the index lacks, and adds blocks to trees, including the trees that had lost them."""
+    db.executemany(
+        f"INSERT INTO blocks(digest, segment, offset, length) SELECT ?1, ?2, ?3, ?4 WHERE NOT EXISTS ({BLOCK_ID})",
+        ((digest, *place) for digest, place in blocks.items()),
     )
     db.executemany(
         "INSERT OR IGNORE INTO members SELECT ?2, id FROM blocks"
         " WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1",
-        members,
+        members + trees.regain(db, blocks),
     )
 
 
-def record_lengths(db: Connection, segments: Iterable[Segment]) -> None:
-    """Tells the index how long segments are."""
+def record_segments(db: Connection, segments: Iterable[Segment]) -> None:
+    """Enters what was appended to segments into their manifests, and their lengths into the index."""
+    for segment in segments:
+        segment.list_blocks()
+        record_lengths(db, [(segment.number, segment.end)])
+
+
+def record_lengths(db: Connection, lengths: list[tuple[int, int]]) -> None:
+    """Sets the lengths of segments, given by their numbers."""
     db.executemany(
         "INSERT INTO segments(number, length) VALUES (?, ?) ON CONFLICT(number) DO UPDATE SET length = excluded.length",
-        [(segment.number, segment.end) for segment in segments],
+        lengths,
     )

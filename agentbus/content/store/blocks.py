@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
-from ...errors import ContentFailed, ContentStoreFull
+from ...errors import Closed, ContentFailed, ContentStoreFull
 from ..cid import Buffer, Cid
-from . import collecting, trees
+from . import _host, _space, _statements, collecting, trees
+from ._connections import INHERITED
+from ._eviction import Evictor
+from ._leases import Leases
 from ._removal import Removal, withdraw, withdrawn
+from ._verification import Verification, state_warnings, verify
 from .index import Index
 from .reads import Reads
 from .reserve import Reserve
-from .segments import Descriptor, Place, Segments, failure
-from .trees import Tree
+from .segments import Descriptor, Place, Segments, failing
+from .trees import RECOVERED, Tree
 from .writing import Writer
 
 SMALLEST, LARGEST = 1 << 20, 256 << 20
@@ -39,7 +43,8 @@ class Usage:
 
 class BlockStore:
     """A store in a folder, which is made if it is missing. Any number of threads and processes may use it at once. All
-    methods block: call them in a thread.
+    methods block: call them in a thread. A forked process opens the store again, because an inherited object raises
+    `Closed`.
 
     Args:
         folder: nothing else may be in it.
@@ -48,58 +53,114 @@ class BlockStore:
         clock: seconds since 1970.
 
     Attributes:
-        id: of the store, the same for all who open it.
+        id: of the store, the same for all who open it. A copy of the folder has another id.
+        read_only: whether it is on a read-only mount, or this user may only read it. Changes raise `ContentFailed`.
 
     Raises:
-        ContentFailed: it has the format of another version, or can't be used. ContentStoreFull: no room on the disk.
+        ContentFailed: it has the format of another version, another machine has it open, or it can't be used.
+        ContentStoreFull: no room on the disk.
     """
 
     def __init__(self, folder: Path, *, limit: int, clock: Callable[[], float] = time.time) -> None:
         self.folder = folder
         self.limit = limit
         self._clock = clock
-        try:
-            (folder / "segments").mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._index = Index(folder / "index.db")
-        except OSError as error:
-            raise failure(folder, error) from error
-        self.id = self._index.store_id
         self._segments = Segments(folder / "segments")
         self._segment_size = min(max(limit // 16, SMALLEST), LARGEST)
-        self._writer = Writer(
-            folder, self._index, self._segments, size=self._segment_size, limit=limit, now_us=self._now_us
+        with failing(self.folder), ExitStack() as opened:
+            self._why_read_only = _host.why_read_only(folder)
+            self.read_only = bool(self._why_read_only)
+            if self.read_only:
+                next((folder / "segments").iterdir(), None)  # a user without access is refused here
+            else:
+                (folder / "segments").mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._network = _host.network_file_system(folder)
+            self._leases = Leases(folder, network=bool(self._network), read_only=self.read_only)
+            opened.callback(self._leases.close)
+            self._index = Index(folder / "index.db", read_only=self.read_only, shared=self._leases.is_shared())
+            opened.callback(self._index.close)
+            parts = self._index, self._segments, self._leases
+            self._writer = Writer(folder, *parts, size=self._segment_size, limit=limit, now_us=self._now_us)
+            self._reads = Reads(self._index, self._now_us)
+            self._reserve = Reserve(folder / "reserve", read_only=self.read_only)
+            if not self.read_only:
+                collecting.tidy(self._index, self._segments)
+                self._leases.prune(lambda: trees.unfinished(self._index))
+            opened.pop_all()
+        self.id = self._index.store_id
+        self._evictor = Evictor(
+            folder, *parts, self._writer, self._reads, self._reserve, size=self._segment_size, now_us=self._now_us
         )
-        self._reserve = Reserve(folder / "reserve")
-        self._reads = Reads(self._index, self._now_us)
-        collecting.tidy(self._index, self._segments)
+
+    def _check_writable(self) -> None:
+        if self._index.inherited:
+            raise Closed(INHERITED)
+        if self.read_only:
+            raise ContentFailed(
+                f"the content store {self.folder} can only be read, because {self._why_read_only}. To add or fetch"
+                " content, set AGENTBUS_CONTENT to another folder"
+            )
 
     def _now_us(self) -> int:
         return int(self._clock() * 1_000_000)
 
     def close(self) -> None:
         """Commits, and closes all files. Spans that are still referred to can be read on."""
+        if self._index.inherited:  # what is uncommitted belongs to the parent
+            return
         try:
             self.commit()
             self._reads.tell()
         finally:
             self._index.close()
+            self._leases.close()
+
+    def warnings(self) -> list[str]:
+        """What the user should know about the state of this store, as sentences."""
+        with failing(self.folder):
+            return state_warnings(self.folder, self._index, self._segments, self._network)
 
     # -- adding ----------------------------------------------------------------------------------------------------
 
     def begin(self, tree: Tree) -> int:
         """Begins a tree, and returns its id. If there is an unfinished one of the same root, realm and terms, that is
         taken up again with the blocks it has."""
+        self._check_writable()
         return self._writer.begin(tree)
 
+    def abandon(self, tree: int) -> None:
+        """Commits, and stops writing an unfinished tree. `begin` can take it up again until a collection removes it."""
+        try:
+            self.commit()
+        finally:
+            self._leases.abandon(tree)
+
     def write(self, tree: int, cid: Cid, data: Buffer) -> None:
-        """Adds a block to a tree; it is on the disk after `commit`. A block that is there is not written again. The
-        caller has checked that `data` matches `cid`.
+        """Adds a block to a tree; it is on the disk after `commit`. A block that is there is written again only if it
+        is damaged. The caller has checked that `data` matches `cid`.
 
         Raises:
             ContentStoreFull: there is no room, even without everything that is not pinned; or the disk is full.
         """
-        while not self._writer.add(tree, cid.digest, data):
-            self._make_room(memoryview(data).nbytes)
+        self._check_writable()
+        size = memoryview(data).nbytes
+        self._evictor.before_write(size)
+        while True:
+            try:
+                if self._writer.add(tree, cid.digest, data):
+                    return
+            except ContentStoreFull as error:
+                if not self._evictor.after_failed_write(error):
+                    raise
+            else:
+                self._make_room(size)
+
+    def write_if_room(self, tree: int, cid: Cid, data: Buffer) -> bool:
+        """Like `write`, but evicts nothing. Returns whether the block was added."""
+        try:
+            return self._writer.add(tree, cid.digest, data)
+        except ContentStoreFull:
+            return False
 
     def keep(self, tree: int, cids: Sequence[Cid]) -> list[bool]:
         """Adds to a tree those blocks that the store has already. Returns for each whether it has it."""
@@ -107,7 +168,8 @@ class BlockStore:
 
     def sync(self) -> None:
         """Puts what was written so far on the disk, so that the next `commit` takes less time."""
-        self._writer.sync()
+        if not self._index.inherited:
+            self._writer.sync()
 
     def commit(self) -> None:
         """Returns when everything that was written before, by any thread, is on the disk and seen by other processes.
@@ -117,7 +179,9 @@ class BlockStore:
             ContentStoreFull: no room on the disk. All is kept, and the next call tries again.
             ContentFailed: the disk failed. The trees that were written have to be begun anew.
         """
-        self._writer.commit()
+        if not self.read_only:
+            self._check_writable()
+            self._writer.commit()
 
     def finish(self, tree: int, root: Cid, size: int, *, origin: bytes = b"", wait: bool = True) -> None:
         """Marks a tree as complete, and commits; with `wait=False` the next commit does both. It replaces another one
@@ -126,10 +190,12 @@ class BlockStore:
         Raises:
             ContentFailed: it was dropped meanwhile, or blocks of it were lost: begin it anew. And see `commit`.
         """
+        self._check_writable()
         self._writer.finish(tree, root, size, origin, wait=wait)
 
     def drop(self, tree: int) -> None:
         """Removes a tree, and the blocks that no other one holds."""
+        self._check_writable()
         self._reserve.lend(lambda: self._writer.drop(tree))
 
     def remove(self, root: Cid) -> Removal:
@@ -138,16 +204,34 @@ class BlockStore:
         Raises:
             ContentNotFound: the store does not have the content, or has it only as a part of other content.
         """
-        self.commit()
-        removal = self._reserve.lend(lambda: withdraw(self._index, root))
-        self.collect(room=0)
+        self._check_writable()
+        removal = self._reserve.lend(lambda: self._withdraw(root))
+        self._evictor.release_space()
         return removal
+
+    def _withdraw(self, root: Cid) -> Removal:
+        self.commit()
+        return withdraw(self._index, root)
 
     def withdrawn(self) -> Iterator[Tree]:
         """The root, readers and group of replicated content that was removed. No replicas of it are accepted."""
         return withdrawn(self._index)
 
     # -- reading ---------------------------------------------------------------------------------------------------
+
+    def lease(self, root: Cid) -> Callable[[], None]:
+        """Protects content, and what contains it, from collections in all processes. Returns a function that ends the
+        protection, which is quick enough for an event loop. Call it once."""
+        return self._leases.read(root)
+
+    @contextmanager
+    def reading(self, root: Cid) -> Generator[None]:
+        """Holds a `lease` for a ``with`` block."""
+        release = self.lease(root)
+        try:
+            yield
+        finally:
+            release()
 
     def get(self, cid: Cid) -> bytes | None:
         """A block, or None. One that was damaged on the disk is forgotten, so that it can be added again."""
@@ -160,10 +244,14 @@ class BlockStore:
             if sha256(data).digest() == cid.digest:
                 return data
             if self._index.find(cid.digest) == place:
-                with suppress(ContentFailed):
-                    collecting.forget(self._index, cid.digest, place)
+                self._forget(cid, place)
                 return None
         return None
+
+    def _forget(self, cid: Cid, place: Place) -> None:
+        if not self.read_only:
+            with suppress(ContentFailed):
+                collecting.forget(self._index, self._segments, {cid.digest: place})
 
     def span(self, cid: Cid) -> tuple[Descriptor, int, int] | None:
         """Where a block is: a file descriptor, the offset and the length, for `os.sendfile` and the like. The
@@ -176,7 +264,8 @@ class BlockStore:
             if (place := self._writer.place(cid.digest)) is None:
                 return None
             if descriptor := self._segments.open(place.segment):
-                self._reads.note(cid)
+                if not self.read_only:
+                    self._reads.note(cid)
                 return descriptor, place
         return None
 
@@ -195,6 +284,19 @@ class BlockStore:
         """The trees of a realm that have a block. Of those with equal readers, group and `public` there is one."""
         return trees.holding(self._index, cid.digest, realm)
 
+    def readable(self, cid: Cid, realm: str) -> list[Tree]:
+        """The trees through which a block may be read on this store: those of `holds`, and recovered ones."""
+        return self.holds(cid, realm) + self.holds(cid, RECOVERED)
+
+    def statements(self, *, root: Cid | None = None, realm: str | None = None) -> Iterator[tuple[Cid, bytes]]:
+        """The provenance statements about one root or about all, oldest first, each with its root."""
+        return _statements.listed(self._index, root, realm)
+
+    def add_statements(self, root: Cid, realm: str, envelopes: Sequence[bytes]) -> None:
+        """Stores further statements that came with a fetched copy."""
+        self._check_writable()
+        _statements.add(self._index, root, realm, envelopes)
+
     def is_damaged(self, tree: Tree) -> bool:
         """Whether blocks of a tree were found damaged, and forgotten, since it was complete."""
         return trees.is_damaged(self._index, tree.id)
@@ -210,11 +312,37 @@ class BlockStore:
 
     def pin(self, root: Cid, realm: str) -> bool:
         """Keeps the complete trees of a root until they are unpinned. Returns whether there are any."""
+        if self.read_only and any(tree.pinned and tree.complete for tree in self.trees(root=root, realm=realm)):
+            return True
+        self._check_writable()
         return trees.pin(self._index, root, realm, pinned=True)
 
     def unpin(self, root: Cid, realm: str) -> bool:
         """Lets collections remove the trees of a root. Returns whether there are any."""
-        return trees.pin(self._index, root, realm, pinned=False)
+        self._check_writable()
+        return self._reserve.lend(lambda: trees.pin(self._index, root, realm, pinned=False))
+
+    # -- repair ----------------------------------------------------------------------------------------------------
+
+    def verify(self, *, repair: bool = False, progress: Callable[[int, int], None] | None = None) -> Verification:
+        """Checks all blocks.
+
+        Args:
+            repair: forget damaged blocks so that they can be fetched again, and take back data that the index does not
+                know. Without it, nothing is changed.
+            progress: called with the bytes that were checked, and with all bytes.
+        """
+        if repair:
+            self._check_writable()
+        self.commit()
+        with failing(self.folder):
+            found = verify(self.folder, self._index, self._segments, self._now_us(), repair=repair, progress=progress)
+        self._writer.measure()
+        return found
+
+    def damaged(self) -> tuple[Tree, ...]:
+        """The complete trees that are known to have lost blocks."""
+        return trees.damaged(self._index, ())
 
     # -- room ------------------------------------------------------------------------------------------------------
 
@@ -224,30 +352,32 @@ class BlockStore:
         pinned = self._index.value(f"SELECT total(size) FROM trees WHERE state = {trees.COMPLETE} AND pinned = 1")
         return Usage(limit=self.limit, used=used, pinned=min(int(pinned), used))
 
-    def collect(self, *, room: int | None = None, progress: Callable[[int], None] | None = None) -> int:
-        """Removes content that is not pinned: what expired, what was begun and left for a day, then complete trees, the
-        least recently used first, and downloads that were left for ten minutes, until `room` bytes are free. With None,
-        all complete trees that do not expire. Returns by how many bytes the store is smaller. `progress` is told how
-        many blocks were looked at."""
-        return self._reserve.lend(lambda: self._collect(room, progress))
+    def can_take(self, size: int) -> bool:
+        """Whether `size` more bytes fit, if need be after evicting all that may be evicted. Evicts nothing."""
+        return self._evictor.can_take(size)
 
-    def _collect(self, room: int | None, progress: Callable[[int], None] | None) -> int:
-        self.commit()
-        self._reads.tell()
-        before = self._index.occupied()
-        try:
-            collecting.collect(
-                self._index,
-                self._segments,
-                size=self._segment_size,
-                most=None if room is None else self.limit - room,
-                now_us=self._now_us(),
-                progress=progress,
-            )
-        except OSError as error:
-            raise failure(self.folder, error) from error
-        self._writer.measure()
-        return before - self._index.occupied()
+    def are_kept(self, cids: Sequence[Cid]) -> list[bool]:
+        """For each block, whether the store has it and would not evict it."""
+        return _space.are_kept(self._index, self._leases.current(), self._now_us(), cids)
+
+    def make_room_for(self, path: Path, size: int) -> None:
+        """Evicts copies if `size` bytes at a path outside the store would leave the store's disk low on space."""
+        with suppress(OSError):
+            existing = next(each for each in (path, *path.absolute().parents) if each.exists())
+            if not self.read_only and existing.stat().st_dev == self.folder.stat().st_dev:
+                self._evictor.relieve_disk(size)
+
+    def collect(self, *, room: int | None = None, progress: Callable[[int], None] | None = None) -> int:
+        """Removes content that is neither pinned nor being read. Returns by how many bytes the store is smaller.
+
+        Args:
+            room: after what has expired and what killed additions have left, remove complete trees, the least recently
+                used first, and then abandoned downloads, until so many bytes are free. With None, remove all of them
+                except trees that have yet to expire.
+            progress: called with the number of blocks that were checked.
+        """
+        self._check_writable()
+        return self._evictor.collect(None if room is None else self.limit - room, progress)
 
     def _make_room(self, needed: int) -> None:
         self.commit()

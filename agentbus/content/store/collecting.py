@@ -2,100 +2,116 @@
 
 Each step is a transaction of its own, and any process can go on where another one was killed: a tree is first marked as
 dropped, then its blocks are forgotten piece by piece, then segments with little left in them are written anew.
+Content that is being read is spared, and so is data that the index does not know.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from ...errors import ContentFailed
-from .batches import record_lengths
-from .index import Index
+from ._leases import Leases
+from ._space import Rules
+from .batches import is_garbage, record_segments
+from .index import BLOCK_ID, Index
 from .segments import Descriptor, Place, Segment, Segments, release
-from .trees import COMPLETE, DROPPED, PARTIAL, are_gone, lose
+from .trees import COMPLETE, DROPPED, PARTIAL, are_gone, lose, unfinished
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
 
 ABANDONED_US = 24 * 3600 * 1_000_000
 """How long the blocks of a tree are kept to which nothing was added."""
-IDLE_US = 600 * 1_000_000
-"""How long at least nothing was added to an unfinished download that has to make room."""
 STEP = 1 << 14
 """Rows that a transaction changes, so that others can write in between."""
 DENSE = 0.9
 """A segment is only written anew if less than this part of it is in use."""
 
 
-def collect(
-    index: Index,
-    segments: Segments,
-    *,
-    size: int,
-    most: int | None,
-    now_us: int,
-    progress: Callable[[int], None] | None = None,
-) -> None:
-    """Removes what is stale, and then unpinned trees until the store has `most` bytes. With None, all of them but those
-    that have a time to expire, such as messages: others are fetching them.
+class Collection:
+    """One collection. After an exception (`ContentFailed`, `OSError`), another one continues the work.
 
     Args:
         size: bytes of a segment.
-        progress: is told how many blocks were looked at.
-
-    Raises:
-        ContentFailed, OSError: not all was removed. Another call goes on.
+        progress: called with the number of blocks that were checked.
     """
-    tidy(index, segments)
-    drop_stale(index, now_us)
-    sweep(index, progress)
-    if most is None:
-        while drop_unpinned(index):
-            sweep(index, progress)
-    reclaim(index, segments, size, most)
-    while most is not None and (excess := index.occupied() - most) > 0 and make_room(index, excess, now_us):
-        sweep(index, progress)
-        reclaim(index, segments, size, most)
-    index.shrink()
 
+    def __init__(
+        self,
+        index: Index,
+        segments: Segments,
+        leases: Leases,
+        *,
+        size: int,
+        now_us: int,
+        progress: Callable[[int], None] | None = None,
+    ) -> None:
+        self._index = index
+        self._segments = segments
+        self._leases = leases
+        self._size = size
+        self._now_us = now_us
+        self._progress = progress
 
-def drop_stale(index: Index, now_us: int) -> None:
-    """Drops trees that have expired, and those that were begun and left."""
-    with index.changing() as db:
-        db.execute(
-            f"UPDATE trees SET state = {DROPPED} WHERE expires_us > 0 AND expires_us <= ?"
-            f" AND +pinned = 0 AND +state = {COMPLETE}",
-            (now_us,),
-        )
-        db.execute(
-            f"UPDATE trees SET state = {DROPPED} WHERE state = {PARTIAL} AND used_us <= ?",
-            (now_us - ABANDONED_US,),
-        )
+    def run(self, most: int | None, *, messages: bool = True) -> None:
+        """Removes what is stale, and then unpinned trees until the store has `most` bytes. With None, all of them but
+        those that have a time to expire, such as messages: others are fetching them.
 
+        Args:
+            messages: whether trees that have a time to expire may go early to reach `most`.
+        """
+        index, segments = self._index, self._segments
+        tidy(index, segments)
+        self._drop_stale()
+        sweep(index, self._progress)
+        if most is None:
+            while self._drop_unpinned():
+                sweep(index, self._progress)
+            segments.prune_manifests()
+        reclaim(index, segments, self._size, most)
+        while most is not None and (excess := index.occupied() - most) > 0 and self._evict(excess, messages):
+            sweep(index, self._progress)
+            reclaim(index, segments, self._size, most)
+        self._leases.prune(lambda: unfinished(index))
+        index.shrink()
 
-def drop_unpinned(index: Index) -> bool:
-    """Drops trees that are not pinned and do not expire. Returns False if there were none."""
-    with index.changing() as db:
-        query = f"SELECT id FROM trees WHERE state = {COMPLETE} AND pinned = 0 AND +expires_us = 0 LIMIT {STEP}"
-        return _drop(db, db.execute(query).fetchall())
+    @contextmanager
+    def _choosing(self) -> Generator[tuple[Connection, Rules]]:
+        with self._leases.frozen() as leased, self._index.changing() as db:
+            yield db, Rules(db, leased, self._now_us)
 
+    def _drop_stale(self) -> None:
+        """Drops trees that have expired, additions that were killed, and downloads that were left for a day."""
+        with self._choosing() as (db, rules):
+            for condition in (
+                f"expires_us > 0 AND expires_us <= {self._now_us} AND +pinned = 0 AND +state = {COMPLETE}",
+                f"state = {PARTIAL} AND used_us <= {self._now_us - ABANDONED_US}",
+                f"{rules.abandoned} AND +pinned = 1",
+            ):
+                db.execute(f"UPDATE trees SET state = {DROPPED} WHERE {condition} AND {rules.unspared}")
 
-def make_room(index: Index, size: int, now_us: int) -> bool:
-    """Drops the least recently used trees of together `size` bytes or more: complete ones, and if there are none,
-    downloads that were left. Returns False if there were none, either."""
-    with index.changing() as db:
-        complete = db.execute(
-            f"SELECT id, size FROM trees WHERE state = {COMPLETE} AND pinned = 0 ORDER BY used_us LIMIT {STEP}"
-        )
-        if _drop(db, _first(complete, size)):
-            return True
-        left = db.execute(
-            "SELECT id, (SELECT total(length) FROM members JOIN blocks ON blocks.id = block WHERE tree = trees.id)"
-            f" FROM trees WHERE state = {PARTIAL} AND pinned = 0 AND used_us <= ? ORDER BY used_us LIMIT {STEP}",
-            (now_us - IDLE_US,),
-        )
-        return _drop(db, _first(left, size))
+    def _drop_unpinned(self) -> bool:
+        """Drops unpinned trees that do not expire, and abandoned ones. Returns False if there were none."""
+        with self._choosing() as (db, rules):
+            unwanted = f"(state = {COMPLETE} AND pinned = 0 AND +expires_us = 0 OR {rules.abandoned})"
+            query = f"SELECT id FROM trees WHERE {unwanted} AND {rules.unspared} LIMIT {STEP}"
+            return _drop(db, db.execute(query).fetchall())
+
+    def _evict(self, size: int, messages: bool) -> bool:
+        """Drops the least recently used trees of together `size` bytes or more: complete ones, and if there are none,
+        downloads that were left. Returns False if there were none, either."""
+        with self._choosing() as (db, rules):
+            rest = f"AND {rules.unspared} {'' if messages else 'AND +expires_us = 0'} ORDER BY used_us LIMIT {STEP}"
+            complete = db.execute(f"SELECT id, size FROM trees WHERE state = {COMPLETE} AND pinned = 0 {rest}")
+            if _drop(db, _first(complete.fetchall(), size)):
+                return True
+            left = db.execute(
+                "SELECT id, (SELECT total(length) FROM members JOIN blocks ON blocks.id = block WHERE tree = trees.id)"
+                f" FROM trees WHERE {rules.left} {rest}"
+            )
+            return _drop(db, _first(left.fetchall(), size))
 
 
 def _first(trees: Iterable[tuple[int, int]], size: int) -> list[tuple[int]]:
@@ -143,24 +159,25 @@ def sweep(index: Index, progress: Callable[[int], None] | None = None) -> None:
 
 
 def tidy(index: Index, segments: Segments) -> None:
-    """Removes what processes that were killed had written and not committed."""
-    with index.reading() as db:
-        lengths = dict(db.execute("SELECT number, length FROM segments").fetchall())
-    for number in list(segments.numbers()):
-        if segments.size(number) <= lengths.get(number, -1):
-            continue
+    """Removes what killed processes had written and not committed. Other bytes that the index does not know stay."""
+    for number in segments.longer_than(index.lengths()):
         if segment := segments.lock(number):
-            length = index.value("SELECT length FROM segments WHERE number = ?", number)
-            if length is None:
-                segments.delete(number)
-            else:
-                segment.cut(length)
-            segment.release()
+            try:
+                length = index.length(number)
+                if not segments.size(number) or is_garbage(index, segments, number):
+                    if length is None:
+                        segments.delete(number)
+                    else:
+                        segment.resume(length)
+                        segment.committed()
+            finally:
+                segment.release()
 
 
 def reclaim(index: Index, segments: Segments, size: int, most: int | None) -> None:
     """Deletes segments after copying what is in use into new ones of `size` bytes, those with the least in use first,
-    until the store has `most` bytes. Those that are being written are left out. Raises `OSError`."""
+    until the store has `most` bytes. Those that are being written, or have unknown bytes, are left out.
+    Raises `OSError`."""
     with index.reading() as db:
         found = db.execute(
             "SELECT number, used FROM segments WHERE used < length * ? OR used = 0"
@@ -173,9 +190,10 @@ def reclaim(index: Index, segments: Segments, size: int, most: int | None) -> No
         for number, used in sparse:
             if used and most is not None and index.occupied() <= most:  # an empty one costs nothing to delete
                 break
-            if segment := segments.lock(number):
+            if used <= segments.free() and (segment := segments.lock(number)):
                 try:
-                    _empty(index, segments, segment, fresh, size)
+                    if segments.size(number) <= (index.length(number) or 0):
+                        _empty(index, segments, segment, fresh, size)
                 finally:
                     segment.release()
     except (OSError, ContentFailed):
@@ -191,12 +209,13 @@ def _empty(index: Index, segments: Segments, old: Segment, fresh: list[Segment],
     while descriptor is not None:
         with index.reading() as db:
             rows = db.execute(
-                f"SELECT id, segment, offset, length FROM blocks WHERE segment = ? LIMIT {STEP}", (old.number,)
+                f"SELECT id, digest, segment, offset, length FROM blocks WHERE segment = ? LIMIT {STEP}", (old.number,)
             ).fetchall()
         if not rows:
             break
         if not _move(index, segments, descriptor, rows, fresh, size):
             return
+    old.condemn()
     with index.changing() as db:
         db.execute("DELETE FROM segments WHERE number = ?", (old.number,))
     segments.delete(old.number)
@@ -206,43 +225,47 @@ def _move(
     index: Index,
     segments: Segments,
     source: Descriptor,
-    rows: list[tuple[int, int, int, int]],
+    rows: list[tuple[int, bytes, int, int, int]],
     fresh: list[Segment],
     size: int,
 ) -> bool:
     """Copies blocks, and then tells the index. What the file lacks is forgotten. Returns False if the disk can't read a
     block now: then nothing was changed."""
-    moved: list[tuple[int, int, int]] = []
-    damaged: list[tuple[int]] = []
+    moved: list[tuple[int, int, int, int]] = []
+    damaged: dict[bytes, Place] = {}
     written: dict[int, Segment] = {}
-    for block, *where in rows:
+    for block, digest, *where in rows:
         place = Place(*where)
         data = source.read(place)
         if data is None:
             return False
         if len(data) != place.length:
-            damaged.append((block,))
+            damaged[digest] = place
             continue
         if not fresh or fresh[-1].end >= size:
             fresh.append(segments.create())
         written[fresh[-1].number] = fresh[-1]
-        to = fresh[-1].append(data)
-        moved.append((to.segment, to.offset, block))
+        to = fresh[-1].append(digest, data)
+        moved.append((to.segment, to.offset, block, place.segment))
     for segment in written.values():
         segment.sync()
     with index.changing() as db:
-        record_lengths(db, written.values())
-        db.executemany("UPDATE blocks SET segment = ?, offset = ? WHERE id = ?", moved)
-        lose(db, damaged)
+        record_segments(db, written.values())
+        db.executemany("UPDATE blocks SET segment = ?, offset = ? WHERE id = ? AND segment = ?", moved)
+        _lose(db, damaged)
+    for segment in written.values():
+        segment.committed()
     return True
 
 
-def forget(index: Index, digest: bytes, place: Place) -> None:
-    """Removes a block that was found damaged at a place from the index."""
+def forget(index: Index, segments: Segments, damaged: dict[bytes, Place]) -> None:
+    """Removes blocks that were found damaged at these places from the index, and segments whose files are gone."""
+    gone = [(number,) for number in {place.segment for place in damaged.values()} if segments.open(number) is None]
     with index.changing() as db:
-        found = db.execute(
-            "SELECT id FROM blocks WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1"
-            " AND segment = ?2 AND offset = ?3",
-            (digest, place.segment, place.offset),
-        )
-        lose(db, found.fetchall())
+        _lose(db, damaged)
+        db.executemany("DELETE FROM segments WHERE number = ? AND used = 0", gone)
+
+
+def _lose(db: Connection, damaged: dict[bytes, Place]) -> None:
+    query = f"{BLOCK_ID} AND segment = ?2 AND offset = ?3"
+    lose(db, [row for digest, place in damaged.items() for row in db.execute(query, (digest, *place[:2]))])

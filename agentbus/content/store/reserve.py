@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...errors import ContentStoreFull
+from ._host import give_to_owner
 
 SIZE = 8 << 20
 """Bytes. The limit of the store does not count them."""
@@ -19,15 +20,17 @@ Result = TypeVar("Result")
 class Reserve:
     """A file that is deleted when its space is needed, and made again afterwards."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, read_only: bool = False) -> None:
         self._path = path
-        self._hold()
+        if not read_only:
+            self._hold()
 
     def _hold(self) -> None:
         try:
             if self._path.exists() and self._path.stat().st_size == SIZE:
                 return
             with self._path.open("wb") as file:
+                give_to_owner(self._path, self._path.with_name("segments"))
                 if allocate := getattr(os, "posix_fallocate", None):  # macOS has none
                     allocate(file.fileno(), 0, SIZE)
                 else:

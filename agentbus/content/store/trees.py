@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +18,8 @@ PARTIAL, COMPLETE, DROPPED = 0, 1, 2
 searching by the state, which most trees share."""
 DAMAGED = "damaged "
 """Begins the names of the entries in the table `meta` for trees that have lost blocks."""
+TRACKED = 2
+"""The value of such an entry if the table `lost` lists all of those blocks."""
 PAGE = 1000
 """Trees that one query lists."""
 COLUMNS = 'id, root, realm, readers, "group", public, pinned, replicas, name, size, added_us, expires_us, origin, state'
@@ -116,7 +118,8 @@ def begun(index: Index, tree: Tree) -> int | None:
 
 def complete(db: Connection, tree: Tree, now_us: int) -> bool:
     """Adds a tree that has become complete. Another one of the same root, realm and terms is dropped, and what it had
-    more than this one goes over: the pin, a later end, its name and origin. Returns whether there was one."""
+    more than this one goes over: the pin, a later end, its name and origin. A pinned tree also replaces recovered
+    content. Returns whether a tree was dropped."""
     assert tree.root is not None
     same = (
         tree.root.to_bytes(),
@@ -142,8 +145,12 @@ def complete(db: Connection, tree: Tree, now_us: int) -> bool:
             expires_us=max(tree.expires_us, other.expires_us) if tree.expires_us and other.expires_us else 0,
         )
         db.execute("UPDATE trees SET state = ? WHERE id = ?", (DROPPED, other.id))
+    replaced = bool(others)
+    if tree.pinned and "/" not in tree.realm:  # added again by the user, and not a replica
+        query = f"UPDATE trees SET state = {DROPPED} WHERE root = ? AND realm = '{RECOVERED}'"
+        replaced |= db.execute(query, (tree.root.to_bytes(),)).rowcount > 0
     save(db, tree, now_us)
-    return bool(others)
+    return replaced
 
 
 def listed(index: Index, root: Cid | None, realm: str | None) -> Iterator[Tree]:
@@ -177,14 +184,56 @@ def holding(index: Index, digest: bytes, realm: str) -> list[Tree]:
 
 def lose(db: Connection, blocks: list[tuple[int]]) -> None:
     """Forgets blocks that can't be read any more, and notes which trees lack them."""
-    db.executemany(f"INSERT OR IGNORE INTO meta SELECT '{DAMAGED}' || tree, 1 FROM members WHERE block = ?", blocks)
+    query = "SELECT tree, digest FROM members JOIN blocks ON blocks.id = block WHERE block = ?"
+    note_lost(db, [row for block in blocks for row in db.execute(query, block)])
     db.executemany("DELETE FROM members WHERE block = ?", blocks)
     db.executemany("DELETE FROM blocks WHERE id = ?", blocks)
+
+
+def note_lost(db: Connection, lost: list[tuple[int, bytes]]) -> None:
+    """Marks trees as damaged. Each item is a tree and the digest of a block that it lacks."""
+    db.executemany("INSERT OR IGNORE INTO lost(tree, digest) VALUES (?, ?)", lost)
+    db.executemany(f"INSERT OR IGNORE INTO meta VALUES ('{DAMAGED}' || ?, {TRACKED})", {(tree,) for tree, _ in lost})
+
+
+def regain(db: Connection, digests: Iterable[bytes]) -> list[tuple[bytes, int]]:
+    """Some blocks are in the store again. Returns the digest and the tree for each tree that had lost one of them."""
+    if db.execute("SELECT 1 FROM lost LIMIT 1").fetchone() is None:
+        return []
+    found = [
+        row for digest in digests for row in db.execute("SELECT digest, tree FROM lost WHERE digest = ?", (digest,))
+    ]
+    db.executemany("DELETE FROM lost WHERE digest = ? AND tree = ?", found)
+    trees = {tree for _, tree in found if lives(db, tree)}
+    db.executemany(
+        f"DELETE FROM meta WHERE name = '{DAMAGED}' || ?1 AND value = {TRACKED}"
+        " AND NOT EXISTS (SELECT 1 FROM lost WHERE tree = ?1)",
+        [(tree,) for tree in trees],
+    )
+    return [(digest, tree) for digest, tree in found if tree in trees]
+
+
+def damaged(index: Index, blocks: Iterable[bytes]) -> tuple[Tree, ...]:
+    """The complete trees that have lost blocks, or that hold one of these."""
+    marked = f"SELECT substr(name, {len(DAMAGED) + 1}) + 0 FROM meta WHERE name > ?1 AND name < ?1 || '~'"
+    query = f"SELECT {COLUMNS} FROM trees WHERE +state = {COMPLETE} AND +root NOT NULL AND id IN "
+    with index.reading() as db:
+        rows = {*db.execute(f"{query}({marked})", (DAMAGED,))}
+        for digest in blocks:
+            rows.update(db.execute(f"{query}({HOLDERS})", (digest,)))
+    return tuple(map(from_row, sorted(rows)))
+
+
+def unfinished(index: Index) -> set[int]:
+    """The ids of the trees that were begun and not finished."""
+    with index.reading() as db:
+        return {tree for (tree,) in db.execute(f"SELECT id FROM trees WHERE state = {PARTIAL}")}
 
 
 def are_gone(db: Connection, trees: list[tuple[int]]) -> None:
     """Forgets trees whose blocks were given up."""
     db.executemany("DELETE FROM trees WHERE id = ?", trees)
+    db.executemany("DELETE FROM lost WHERE tree = ?", trees)
     db.executemany(f"DELETE FROM meta WHERE name = '{DAMAGED}' || ?", trees)
 
 
@@ -209,7 +258,7 @@ def restrict(index: Index, tree: int, readers: tuple[str, ...]) -> None:
 
 
 def pin(index: Index, root: Cid, realm: str, *, pinned: bool) -> bool:
-    """Pins or unpins the complete trees of a root. Returns whether there are any."""
-    with index.changing() as db:
-        query = "UPDATE trees SET pinned = ? WHERE root = ? AND realm = ? AND +state = ?"
+    """Pins or unpins the complete trees of a root, also recovered ones. Returns whether there are any."""
+    with index.changing(counted=True) as db:
+        query = f"UPDATE trees SET pinned = ? WHERE root = ? AND realm IN (?, '{RECOVERED}') AND +state = ?"
         return db.execute(query, (pinned, root.to_bytes(), realm, COMPLETE)).rowcount > 0

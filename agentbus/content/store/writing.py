@@ -11,10 +11,11 @@ from threading import Lock
 from ...errors import ContentFailed
 from ..cid import Buffer, Cid
 from . import trees
+from ._leases import Leases
 from .batches import Batch, discard, put, record
 from .collecting import sweep
 from .index import Index
-from .segments import Place, Segments, failure
+from .segments import Descriptor, Place, Segments, failure
 from .trees import Tree
 
 IDS = 1 << 14
@@ -33,11 +34,20 @@ class Writer:
     """
 
     def __init__(
-        self, folder: Path, index: Index, segments: Segments, *, size: int, limit: int, now_us: Callable[[], int]
+        self,
+        folder: Path,
+        index: Index,
+        segments: Segments,
+        leases: Leases,
+        *,
+        size: int,
+        limit: int,
+        now_us: Callable[[], int],
     ) -> None:
         self._folder = folder
         self._index = index
         self._segments = segments
+        self._leases = leases
         self._size = size
         self._limit = limit
         self._now_us = now_us
@@ -67,6 +77,7 @@ class Writer:
         """Begins a tree, or takes one up again."""
         if tree.root is not None and (found := trees.begun(self._index, tree)):
             self._failed.discard(found)
+            self._leases.write(found)
             return found
         now_us = self._now_us()
         with self._lock:
@@ -76,6 +87,8 @@ class Writer:
             number, self._ids = self._ids[0], self._ids[1:]
             batch = self._batches[-1]
             batch.begun[number] = replace(tree, id=number, added_us=tree.added_us or now_us, complete=False)
+        if tree.root is not None:  # most additions end before a commit shows them, and need no lease
+            self._leases.write(number)
         if batch.full:
             self.commit()
         return number
@@ -84,17 +97,20 @@ class Writer:
         """Adds a block to a tree. Returns False if it has to be written, and there is no room, or no data."""
         place = self._index.find(digest)
         opened = self._batches[-1].opened.get(place.segment) or self._segments.open(place.segment) if place else None
+        damaged = place is not None and data is not None and not _has_bytes(opened, place, data)
         with self._lock:
             batch = self._batches[-1]
-            if digest not in batch.blocks and digest not in batch.found:
+            if digest not in batch.blocks and (damaged or digest not in batch.found):
                 for earlier in self._batches[:-1]:
-                    if found := earlier.blocks.get(digest):
+                    if not damaged and (found := earlier.blocks.get(digest)):
                         place, opened = found, self._segments.open(found.segment)
-                if place is not None and opened is not None:
+                if place is not None and opened is not None and not damaged:
                     batch.found[digest] = place
                     batch.opened.setdefault(place.segment, opened)
                 elif data is None or not self._put(batch, digest, data):
                     return False
+                elif damaged:
+                    batch.repaired.add(digest)
             batch.members.append((tree, digest))
         if batch.full:
             self.commit()
@@ -108,7 +124,7 @@ class Writer:
         if length > self._room:
             return False
         try:
-            batch.blocks[digest] = put(batch, self._index, self._segments, self._size, data)
+            batch.blocks[digest] = put(batch, self._index, self._segments, self._size, digest, data)
         except OSError as error:
             raise failure(self._folder, error) from error
         self._room -= length
@@ -151,9 +167,12 @@ class Writer:
             raise mine.error
 
     def _settle(self, batch: Batch) -> None:
-        def write(data: bytes) -> Place:
-            return put(batch, self._index, self._segments, self._size, data)
+        def write(digest: bytes, data: bytes) -> Place:
+            return put(batch, self._index, self._segments, self._size, digest, data)
 
+        for tree in batch.begun.values():
+            if tree.root is None and tree.id not in batch.finished and tree.id not in batch.dropped:
+                self._leases.write(tree.id)
         try:
             for segment in batch.segments:
                 segment.sync()
@@ -170,6 +189,8 @@ class Writer:
             self._failed |= batch.failed
             batch.done = True
         batch.release()
+        for number in batch.finished:
+            self._leases.end(number)
         self.measure()
 
     def finish(self, tree: int, root: Cid, size: int, origin: bytes, *, wait: bool) -> None:
@@ -195,8 +216,16 @@ class Writer:
         with self._committing:  # one that had begun may still add it
             self._failed.discard(tree)
             if not self._index.value("SELECT 1 FROM trees WHERE id = ?", tree):
+                self._leases.end(tree)
                 return
             with self._index.changing() as db:
                 db.execute("UPDATE trees SET state = ? WHERE id = ?", (trees.DROPPED, tree))
+            self._leases.end(tree)
         sweep(self._index)
         self.measure()
+
+
+def _has_bytes(segment: Descriptor | None, place: Place, data: Buffer) -> bool:
+    """Whether a stored block is intact. Comparing is several times faster than hashing."""
+    stored = None if segment is None else segment.read(place)
+    return stored is not None and len(stored) == memoryview(data).nbytes and stored.startswith(data)

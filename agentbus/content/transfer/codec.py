@@ -33,6 +33,7 @@ class Held:
         root: its address.
         store: the id of the store that it is in.
         readers, group, origin: as in a `Tree`.
+        other_origins: further statements about it.
     """
 
     root: Cid
@@ -40,6 +41,7 @@ class Held:
     readers: tuple[str, ...] = ()
     group: str = ""
     origin: bytes = b""
+    other_origins: tuple[bytes, ...] = ()
 
 
 class Heard(NamedTuple):
@@ -58,6 +60,8 @@ class Request:
         token: begins the last token of the subjects that they go to.
         first: the number of the first piece.
         heard: what the node has heard of what is sent to many; None: it does not listen.
+        more: whether more requests will follow.
+        rejected: a block from this holder that did not match its address.
     """
 
     root: Cid
@@ -65,6 +69,8 @@ class Request:
     first: int
     pieces: tuple[Piece, ...]
     heard: Heard | None = None
+    more: bool = False
+    rejected: Cid | None = None
 
 
 def query(root: Cid) -> ContentQuery:
@@ -80,7 +86,14 @@ def read_query(payload: bytes) -> Cid:
 def held(told: Held) -> ContentHeld:
     """Tells that this node has some content."""
     root = told.root.to_bytes()
-    return ContentHeld(root=root, store=told.store, readers=told.readers, group=told.group, origin=told.origin)
+    return ContentHeld(
+        root=root,
+        store=told.store,
+        readers=told.readers,
+        group=told.group,
+        origin=told.origin,
+        other_origins=told.other_origins,
+    )
 
 
 def read_held(payload: bytes) -> Held:
@@ -89,12 +102,17 @@ def read_held(payload: bytes) -> Held:
     if len(wire.readers) > MOST_READERS:
         raise SchemaMismatch(f"content with {len(wire.readers)} readers: {MOST_READERS} are allowed")
     origin = wire.origin if len(wire.origin) <= MAX_ENVELOPE else b""
-    return Held(_cid(wire.root), wire.store, tuple(wire.readers), wire.group, origin)
+    others = tuple(other for other in wire.other_origins if len(other) <= MAX_ENVELOPE)
+    return Held(_cid(wire.root), wire.store, tuple(wire.readers), wire.group, origin, others)
 
 
-def request(root: Cid, token: str, ask: Ask, heard: Heard | None) -> ContentRequest:
+def request(
+    root: Cid, token: str, ask: Ask, heard: Heard | None, *, more: bool = False, rejected: Cid | None = None
+) -> ContentRequest:
     """Asks for pieces."""
-    wire = ContentRequest(root=root.to_bytes(), token=token, first=ask.first)
+    wire = ContentRequest(root=root.to_bytes(), token=token, first=ask.first, more=more)
+    if rejected is not None:
+        wire.rejected = rejected.to_bytes()
     if heard is not None:
         wire.listens = True
         wire.heard, wire.room = heard
@@ -117,7 +135,8 @@ def read_request(payload: bytes) -> Request:
             cid = _cid(piece.cid)
         pieces.append(Piece(cid, piece.at, piece.length, piece.alone))
     heard = Heard(wire.heard, wire.room) if wire.listens else None
-    return Request(root, wire.token, wire.first, tuple(pieces), heard)
+    rejected = _cid(wire.rejected) if wire.rejected else None
+    return Request(root, wire.token, wire.first, tuple(pieces), heard, wire.more, rejected)
 
 
 def piece_subject(start: str, number: int, size: int | None) -> str:

@@ -73,16 +73,17 @@ class Exchange:
         for fetch in list(self._fetches):
             await fetch.close()
 
-    def fetch(self, root: Cid, *, port: Port, progress: Progress | None = None) -> Fetch:
+    def fetch(self, root: Cid, *, port: Port, progress: Progress | None = None, lazy: bool = False) -> Fetch:
         """Begins to fetch some content into the store, as a tree that is not pinned.
 
         Args:
             port: in whose name.
             progress: called with the bytes that are there, and with all; 0 if that is unknown.
+            lazy: fetch only the blocks that `Fetch.block` and `Fetch.prefetch` ask for.
         """
         if self._pieces is None:
             self._pieces = self._bus.transport.subscribe(f"{self._bus.inbox}.*", self._piece)
-        fetch = Fetch(self, root, port, progress)
+        fetch = Fetch(self, root, port, progress, lazy=lazy)
         self._fetches[fetch] = None
         return fetch
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -14,13 +14,15 @@ from typing import Protocol
 from ...errors import AgentBusError, Closed, ContentNotFound, NotConnected
 from ...messaging.messages import full_name
 from ...messaging.port import Port
-from ..cid import Cid
+from ..cid import RAW, Cid
 from ..store import BlockStore, Tree
+from ._sizing import require_room
 from .codec import Held, Shared, query, request
 from .keeping import Keeper
 from .listening import Ear
 from .machine import Download
 from .model import Ask, Block
+from .sources import KNOWN
 from .terms import common
 from .walking import Checked
 
@@ -70,10 +72,16 @@ class Fetch:
         port: in whose name it is asked for.
         progress: called with the bytes that are there, and with those of the whole content; 0 as long as that is
             unknown.
+        lazy: fetch only the blocks that are asked for. Such a download runs until it is closed.
+
+    Attributes:
+        holders: what the nodes that have the content have reported, by their inboxes.
     """
 
-    def __init__(self, desk: Desk, root: Cid, port: Port, progress: Progress | None) -> None:
+    def __init__(self, desk: Desk, root: Cid, port: Port, progress: Progress | None, *, lazy: bool = False) -> None:
         self.root = root
+        self.lazy = lazy
+        self.holders: dict[str, Held] = {}
         self._desk = desk
         self._port = port
         self._bus = port.bus
@@ -89,6 +97,9 @@ class Fetch:
         self._readers: tuple[str, ...] = ()
         self._wanted: dict[Cid, list[asyncio.Future[bytes | None]]] = {}
         self._first: deque[Cid] = deque()
+        self._ahead: deque[tuple[Cid, int]] = deque()
+        self._expecting: set[str] = set()  # the holders that were told that more requests will follow
+        self._rejected = False
         self._lacking_s = self._bus.loop.time()
         self._asked_s = self._lacking_s - ASK_S
         self._had = False
@@ -102,7 +113,10 @@ class Fetch:
         """One block of the content, which is fetched before others. Raises as `done`."""
         data: bytes | None = None
         while data is None:
-            data = await asyncio.to_thread(self._desk.store().get, cid)
+            if not self.lazy or cid in self._extra or self._task.done():  # the store may have it for another realm
+                data = await asyncio.to_thread(self._desk.store().get, cid)
+                if data is None:
+                    self._extra.discard(cid)
             if data is None and self._task.done():
                 await self.done()
                 raise ContentNotFound(f"{cid} is no part of {self.root}, or was removed")
@@ -111,8 +125,17 @@ class Fetch:
                 self._wanted.setdefault(cid, []).append(answer)
                 self._first.append(cid)
                 self._news.set()
-                data = await answer  # None: all is there, and it may have come just after the look into the store
+                data = await answer  # None: it may have come just after the look into the store
         return data
+
+    def prefetch(self, blocks: Iterable[tuple[Cid, int]]) -> None:
+        """Fetches blocks in this order, without waiting for them. Each is given with its size, or with 0."""
+        self._ahead.extend(blocks)
+        self._news.set()
+
+    @property
+    def _extra(self) -> set[Cid]:
+        return self._keeper.extra if self._keeper is not None else set()
 
     async def done(self) -> None:
         """Returns when all of the content is in the store.
@@ -137,6 +160,8 @@ class Fetch:
 
     def found(self, inbox: str, told: Held) -> None:
         """A node tells that it has the content."""
+        if len(self.holders) < KNOWN:
+            self.holders[inbox] = told
         if self._keeper is None or common(self._readers, told.readers) != self._readers:
             self._told.append((inbox, told))  # nothing is taken from it before the copy has its terms
             self._news.set()
@@ -144,7 +169,7 @@ class Fetch:
             self._admit(inbox, told)
 
     def _admit(self, inbox: str, told: Held) -> None:
-        if self._ear is None and not (self._readers or told.group):
+        if self._ear is None and not (self.lazy or self._readers or told.group):
             self._ear = Ear(self._bus, self.root, self._hear)
         self._download.found(inbox, told.store, self._bus.loop.time())
         self._ask()
@@ -187,36 +212,80 @@ class Fetch:
             return
         store = self._desk.store()
         number = await asyncio.to_thread(store.begin, tree)
+        try:
+            await self._transfer(store, tree, number)
+        except BaseException:
+            if self._keeper is not None:
+                self._keeper.close()
+            with suppress(AgentBusError):
+                await asyncio.to_thread(store.abandon, number)
+            raise
+        if others := next((told.other_origins for told in self.holders.values() if told.other_origins), ()):
+            await asyncio.to_thread(store.add_statements, self.root, tree.realm, others)
+
+    async def _transfer(self, store: BlockStore, tree: Tree, number: int) -> None:
         self._readers = tree.readers
-        keeper = Keeper(store, tree, number, self._name, self._news.set)
-        download = self._download
-        for cid, size in await keeper.missing(AHEAD):
-            download.want(cid, size)
+        keeper, download = Keeper(store, tree, number, self._name, self._news.set), self._download
+        walking = not self.lazy and self.root.codec == RAW
+        if walking:
+            for cid, size in await keeper.missing(AHEAD):
+                download.want(cid, size)
         self._keeper = keeper
         while self._early:
             keeper.put(self._early.pop())
-        while len(download) or not keeper.over:
-            while self._told:
-                inbox, told = self._told.popleft()
-                readers = common(self._readers, told.readers)
-                if readers != self._readers:
-                    await asyncio.to_thread(store.restrict, number, readers)
-                    self._readers = readers
-                self._admit(inbox, told)
-            for checked in keeper.checked():
-                self._checked(checked)
-            while self._first:
-                download.want(self._first.popleft(), first=True)
-            if not keeper.over and len(download) <= AHEAD // 2:
-                for cid, size in await keeper.missing(AHEAD - len(download)):
-                    download.want(cid, size)
-                self._ask()
-            elif len(download):
-                self._ask()
-                await self._wait()
-            if self._progress is not None:
-                self._progress(*keeper.progress)
+        sizing = None
+        if not (self.lazy or walking):
+            sizing = self._bus.loop.create_task(require_room(store, self.root, self.block), name=f"{self._name}: size")
+            sizing.add_done_callback(lambda task: (task.cancelled() or task.exception(), self._news.set()))
+        try:
+            while len(download) or not keeper.over:
+                await self._admit_told(store, number)
+                for checked in keeper.checked():
+                    self._checked(checked)
+                self._want_demanded()
+                if sizing is not None and sizing.done():
+                    sizing.result()
+                    sizing, walking = None, True
+                if walking and not keeper.over and len(download) <= AHEAD // 2:
+                    for cid, size in await keeper.missing(AHEAD - len(download)):
+                        download.want(cid, size)
+                    self._ask()
+                elif len(download) or not walking:
+                    self._ask()
+                    await self._wait()
+                if self._progress is not None and walking:
+                    self._progress(*keeper.progress)
+        finally:
+            if sizing is not None:
+                sizing.cancel()
         await keeper.finish(self.root)
+
+    async def _admit_told(self, store: BlockStore, number: int) -> None:
+        """Admits the holders that have answered, after the copy has taken on their terms."""
+        while self._told:
+            inbox, told = self._told.popleft()
+            readers = common(self._readers, told.readers)
+            if readers != self._readers:
+                await asyncio.to_thread(store.restrict, number, readers)
+                self._readers = readers
+            self._admit(inbox, told)
+
+    def _want_demanded(self) -> None:
+        while self._ahead:
+            cid, size = self._ahead.popleft()
+            if cid not in self._extra:
+                self._download.want(cid, size)
+        while self._first:
+            cid = self._first.popleft()
+            if cid in self._extra:
+                self._answer(cid, None)
+            elif cid in self._wanted:
+                self._download.want(cid, first=True)
+
+    def _answer(self, cid: Cid, data: bytes | None) -> None:
+        for answer in self._wanted.pop(cid, ()):
+            if not answer.done():
+                answer.set_result(data)
 
     async def _begin(self) -> Tree:
         """The tree that blocks will belong to. A new one has the terms of the first holder who answers."""
@@ -228,20 +297,23 @@ class Fetch:
             await self._wait()
         inbox, told = self._told.popleft()
         self._readers = tuple(sorted(told.readers))
-        self._download.want(self.root)  # it comes while the store gets ready
+        if not self.lazy or self.root in self._wanted:
+            self._download.want(self.root)  # it comes while the store gets ready
         self._admit(inbox, told)
         return Tree(root=self.root, realm=realm, readers=self._readers, group=told.group, origin=told.origin)
 
     def _checked(self, checked: Checked) -> None:
-        block, below = checked
+        block, below, _ = checked
         if below is None:
             giver = self._download.bad(block, self._bus.loop.time())
             if giver:
                 self._desk.blame(giver, f"a block that does not match its address {block.cid}")
+            if len(block.givers) == 1 and (holder := next(iter(block.givers))):
+                self._rejected = True
+                self._send(Ask(holder, 1, ()), last=True, rejected=block.cid)
             return
-        for answer in self._wanted.pop(block.cid, ()):
-            if not answer.done():
-                answer.set_result(bytes(block.data))
+        if block.cid in self._wanted:
+            self._answer(block.cid, bytes(block.data))
         self._download.good([block.cid])
 
     async def _wait(self) -> None:
@@ -253,6 +325,11 @@ class Fetch:
             return
         if not self._bus.transport.connected:
             raise NotConnected(f"{self.root} can't be fetched without a link to {self._bus.transport.url}")
+        if self._rejected:
+            raise ContentNotFound(
+                f"{self.root} is damaged in the stores that have it. Run `agentbus content verify --repair` there, or"
+                " add the content again"
+            )
         if self._had:
             raise ContentNotFound(f"nobody who is there has {self.root} any more: try again when its holder is back")
         raise ContentNotFound(f"nobody who is there has {self.root}, or gives it to {self._port.source!r}")
@@ -263,8 +340,8 @@ class Fetch:
             self._keeper.close()
         if self._ear is not None:
             self._ear.close()
-            for holder in self._tokens:  # else they would wait for this node
-                self._send(Ask(holder, 1, ()))
+        for holder in list(self._tokens if self._ear is not None else self._expecting):  # else they would wait
+            self._send(Ask(holder, 1, ()), last=True)
         self._desk.left(self, list(self._tokens.values()))
         error = None if task.cancelled() else task.exception()
         if task.cancelled():
@@ -290,14 +367,21 @@ class Fetch:
                 if self._ear.behind(source.inbox):
                     self._send(Ask(source.inbox, 1, ()))
 
-    def _send(self, ask: Ask) -> None:
+    def _send(self, ask: Ask, *, last: bool = False, rejected: Cid | None = None) -> None:
         token = self._tokens.get(ask.holder)
         if token is None:
             token = self._tokens[ask.holder] = secrets.token_hex(12)
             self._desk.issue(token, self, ask.holder)
-        heard = self._ear.tell(ask.holder) if self._ear is not None else None
+        heard = self._ear.tell(ask.holder) if self._ear is not None and not last else None
+        more = not last and self._will_ask_more()
+        (self._expecting.add if more else self._expecting.discard)(ask.holder)
+        message = request(self.root, token, ask, heard, more=more, rejected=rejected)
         with suppress(AgentBusError):  # there is no link: the pieces will be missing
-            self._port.notify(ask.holder, request(self.root, token, ask, heard), partial(self.gone, ask.holder))
+            self._port.notify(ask.holder, message, partial(self.gone, ask.holder))
+
+    def _will_ask_more(self) -> bool:
+        visited = self._keeper is not None and self._keeper.over
+        return self._download.has_unasked or not (self.lazy or visited or self.root.codec == RAW)
 
     def _look(self) -> None:
         """Looks for holders that are silent, and for new ones if none is left."""
@@ -310,6 +394,8 @@ class Fetch:
         if self._download.sources:
             self._had, self._lacking_s = True, now
             self._ask()
+        elif self._keeper is not None and not len(self._download):  # no holder is needed at the moment
+            self._lacking_s = now
         elif now - self._asked_s >= ASK_S:
             self._asked_s = now
             message = query(self.root)

@@ -17,8 +17,10 @@ from typing import NamedTuple
 from ...errors import AgentBusError
 from ...messaging.inbound import Inbound
 from ...messaging.port import Port
+from ...observability.loggers import get_logger
 from ..cid import Cid
 from ..store import BlockStore, Tree
+from ._served import ServedLeases
 from .codec import Request, piece_subject, read_request, shared_subject
 from .model import UNIT, Piece
 from .pace import MOST
@@ -30,6 +32,8 @@ ASKERS = 1024
 """Downloads that are served at once. Others ask again."""
 SHARED = 256
 """Contents that are sent to many at once."""
+CHECKS = 8
+"""Rejected blocks that are checked at once. Further reports are ignored."""
 WAIT_S = 0.1
 """Seconds between two looks at who is behind."""
 
@@ -46,6 +50,7 @@ class _Asker:
         inbound: its latest request, which says who asks.
         pieces: what it waits for: the number of each piece, and how far the asker had heard when it asked.
         waiting: their bytes.
+        more: whether it will ask for more.
     """
 
     subject: str
@@ -53,6 +58,7 @@ class _Asker:
     inbound: Inbound
     pieces: deque[tuple[int, Piece, int]] = field(default_factory=deque[tuple[int, Piece, int]])
     waiting: int = 0
+    more: bool = False
 
 
 class _Wanted(NamedTuple):
@@ -89,6 +95,8 @@ class Holder:
         self._shared: dict[Cid, Sharing] = {}
         self._news = asyncio.Event()
         self._closed = False
+        self._leases = ServedLeases(self._bus.loop)
+        self._checks: dict[Cid, asyncio.Task[None]] = {}
         self._sending: asyncio.Task[None] | None = None
 
     def close(self) -> None:
@@ -97,6 +105,9 @@ class Holder:
         for asker in self._askers.values():
             self._refuse(asker.subject, asker.pieces[0][0] if asker.pieces else 0)
         self._askers.clear()
+        self._leases.close()
+        for check in self._checks.values():
+            check.cancel()
         if self._sending is not None:
             self._sending.cancel()
 
@@ -127,18 +138,54 @@ class Holder:
     def _take(self, request: Request, inbound: Inbound) -> None:
         subject = f"{inbound.inbox}.{request.token}"
         self._hear(subject, request)
+        if request.rejected is not None:
+            self._rejected(request.rejected, inbound)
+        self._leases.renew(subject)
         asker = self._askers.get(subject)
+        if not (request.more or request.pieces or (asker and asker.pieces)):
+            self._leases.end(subject)
         if asker is None:
             if len(self._askers) >= ASKERS or not request.pieces:
                 return
             asker = self._askers[subject] = _Asker(subject, request.root, inbound)
-        asker.inbound = inbound
+        asker.inbound, asker.more = inbound, request.more
         heard = request.heard.position if request.heard is not None else 0
         for number, piece in enumerate(request.pieces, request.first):
             if asker.waiting >= 2 * MOST:  # nobody who keeps the rules waits for so much
                 return
             asker.pieces.append((number, piece, heard))
             asker.waiting += max(piece.length, UNIT)
+
+    def _rejected(self, cid: Cid, inbound: Inbound) -> None:
+        if cid not in self._checks and len(self._checks) < CHECKS:
+            check = asyncio.to_thread(self._check, cid, inbound)
+            self._checks[cid] = self._bus.loop.create_task(check, name=f"{self._port.source}: content: check a block")
+            self._checks[cid].add_done_callback(lambda _: self._checks.pop(cid))
+
+    def _check(self, cid: Cid, inbound: Inbound) -> None:
+        """Checks a block that an asker has rejected. A damaged one is not served again. Runs in a thread."""
+        with suppress(AgentBusError, OSError):
+            store = self._store()
+            trees = store.holds(cid, self._bus.subjects.realm)
+            if not (trees and self._allowed(inbound, trees)):
+                return
+            log = get_logger("agentbus", node=self._bus.node, block=str(cid), rejected_by=inbound.frame.source)
+            if store.get(cid) is not None:
+                log.warning("another node rejected a block that is intact in this store")
+            else:
+                log.error(
+                    "a block is damaged on this disk. Run `agentbus content verify --repair`, or add the content again",
+                    content=", ".join(dict.fromkeys(str(tree.root) for tree in trees)),
+                    store=str(store.folder),
+                )
+
+    async def _protect(self, asker: _Asker, found: Sequence[_Found]) -> None:
+        """Holds a lease while the asker needs more than was just read. The lease ends before the last piece leaves."""
+        needed = asker.more or asker.pieces
+        if needed and asker.subject not in self._leases and len(self._leases) < ASKERS and found[0].size is not None:
+            self._leases.add(asker.subject, await asyncio.to_thread(lambda: self._store().lease(asker.root)))
+        if not (asker.more or asker.pieces):
+            self._leases.end(asker.subject)
 
     def _hear(self, subject: str, request: Request) -> None:
         """Notes whether an asker also hears what is sent to many."""
@@ -167,6 +214,7 @@ class Holder:
                         waits = False
                         found = await asyncio.to_thread(self._read, asker.inbound, batch)
                         with suppress(AgentBusError):  # the link is lost: the asker will ask again
+                            await self._protect(asker, found)
                             await self._give(asker, found)
                     elif not asker.pieces:
                         self._askers.pop(subject, None)

@@ -60,6 +60,11 @@ class Keeper:
         """Bytes that are there, and bytes in all; 0 as long as that is unknown."""
         return self._walk.done, self._walk.total
 
+    @property
+    def extra(self) -> set[Cid]:
+        """The blocks that were stored on demand."""
+        return self._walk.extra
+
     def put(self, block: Block) -> None:
         """A block has come."""
         self._came.append(block)

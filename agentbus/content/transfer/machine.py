@@ -49,6 +49,11 @@ class Download:
         """Bytes that were asked for and have not come."""
         return sum(source.pace.flying for source in self.sources)
 
+    @property
+    def has_unasked(self) -> bool:
+        """Whether a wanted block has not been asked of any holder yet."""
+        return any(part.source is None and self._parts.get(part.cid) is part for part in self._next)
+
     def want(self, cid: Cid, size: int = 0, *, first: bool = False) -> None:
         """Wants a block.
 

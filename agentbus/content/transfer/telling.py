@@ -7,11 +7,13 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...errors import AgentBusError
+from ...errors import AgentBusError, ContentFailed
 from ...messaging.inbound import Inbound
 from ...messaging.port import Port
+from ...observability.loggers import get_logger
 from ..cid import Cid
 from ..store import BlockStore
+from ..store._statements import others
 from .codec import Held, held, read_query
 from .holder import Allowed
 
@@ -27,6 +29,7 @@ class Teller:
         self._bus = port.bus
         self._store = store
         self._allowed = allowed
+        self._failure = ""
         self._questions: deque[tuple[Cid, Inbound]] = deque()
         self._telling: asyncio.Task[None] | None = None
 
@@ -50,7 +53,13 @@ class Teller:
         try:
             while self._questions:
                 root, inbound = self._questions.popleft()
-                answer = await asyncio.to_thread(self._find, root, inbound)
+                try:
+                    answer = await asyncio.to_thread(self._find, root, inbound)
+                except ContentFailed as error:
+                    if str(error) != self._failure:
+                        self._failure = str(error)
+                        get_logger("agentbus", node=self._bus.node).warning(f"this node serves no content: {error}")
+                    continue
                 if answer is not None:
                     with suppress(AgentBusError):  # there is no link: it will ask again
                         self._port.notify(inbound.inbox, held(answer), _nobody)
@@ -62,7 +71,9 @@ class Teller:
         for tree in store.holds(root, realm):
             if tree.complete and self._allowed(inbound, [tree]):
                 origins = (each.origin for each in store.trees(root=root, realm=realm) if each.complete)
-                return Held(root, store.id, tree.readers, tree.group, next(filter(None, origins), b""))
+                origin = next(filter(None, origins), b"")
+                more = others(store.statements(root=root, realm=realm), origin)
+                return Held(root, store.id, tree.readers, tree.group, origin, tuple(more))
         return None
 
 

@@ -12,6 +12,8 @@ from .model import Block
 
 AT_ONCE = 256
 """Blocks that are looked up in the store together."""
+SMALL = 1 << 16
+"""Nodes and smaller blocks that are fetched on demand evict nothing, because the download may yet be refused."""
 
 
 class Checked(NamedTuple):
@@ -19,6 +21,7 @@ class Checked(NamedTuple):
 
     block: Block
     below: Sequence[Link] | None
+    stored: bool = True
 
 
 class Walk:
@@ -33,6 +36,7 @@ class Walk:
         done: bytes of the blocks that are there.
         total: bytes of all, as the root's links say; 0 until it is there.
         unsaved: bytes written since the last commit began; whoever commits resets it.
+        extra: the blocks that were stored on demand, without a visit.
     """
 
     def __init__(self, store: BlockStore, tree: Tree, number: int) -> None:
@@ -43,6 +47,7 @@ class Walk:
         self._root = tree.root
         self._left: list[tuple[Cid, int]] = [(tree.root, 0)]
         self._fetched: set[Cid] = set()
+        self.extra: set[Cid] = set()
         self._trusting = store.is_all_for(tree)
         self.done = self.total = self.unsaved = 0
 
@@ -62,19 +67,33 @@ class Walk:
         checked: list[Checked] = []
         for block in blocks:
             below: Sequence[Link] | None = None
+            stored = False
             if cid_of(block.cid.codec, block.data) == block.cid:
-                below = links(block.cid, block.data)
-                self._store.write(self._number, block.cid, block.data)
-            checked.append(Checked(block, below))
+                below, stored = links(block.cid, block.data), self._write(block)
+            checked.append(Checked(block, below, stored))
         return checked
 
+    def _write(self, block: Block) -> bool:
+        if block.cid in self._fetched or (block.cid.codec == RAW and len(block.data) >= SMALL):
+            self._store.write(self._number, block.cid, block.data)
+            return True
+        return self._store.write_if_room(self._number, block.cid, block.data)
+
     def take(self, checked: Checked) -> None:
-        """A good block is in the store: those below it are to be visited."""
+        """A block was checked. If the walk has asked for it, those below it are to be visited."""
         cid, size = checked.block.cid, len(checked.block.data)
-        if checked.below is not None and not (cid == self._root and self.total):  # else the store had the root already
-            self._fetched.discard(cid)
+        if checked.below is None:
+            return
+        if checked.stored:
             self.unsaved += size
-            self._there(cid, size, checked.below)
+        if cid in self._fetched:
+            self._fetched.discard(cid)
+            if checked.stored:
+                self._there(cid, size, checked.below)
+            else:
+                self._left.append((cid, size))
+        elif checked.stored:
+            self.extra.add(cid)
 
     def look(self, room: int) -> list[tuple[Cid, int]]:
         """Visits blocks until `room` are missing, or a few more. Returns these, with their sizes; 0 if unknown. Nothing
@@ -99,10 +118,11 @@ class Walk:
 
     def _keep(self, cid: Cid, size: int) -> bool:
         """Adds a block of the store to the tree, if its readers may read it. Returns False if it has to be fetched."""
-        if not (self._trusting or any(map(self._may_share, self._store.holds(cid, self._tree.realm)))):
+        trusted = self._trusting or cid in self.extra
+        if not (trusted or any(map(self._may_share, self._store.holds(cid, self._tree.realm)))):
             return False
         below: Sequence[Link] = ()
-        if cid.codec != RAW:
+        if cid.codec != RAW or not size:  # no link gives the size of a root
             data = self._store.get(cid)
             if data is None:
                 return False

@@ -18,21 +18,23 @@ class ContentQuery(_message.Message):
     def __init__(self, root: _Optional[bytes] = ...) -> None: ...
 
 class ContentHeld(_message.Message):
-    __slots__ = ("root", "store", "readers", "group", "origin")
+    __slots__ = ("root", "store", "readers", "group", "origin", "other_origins")
     ROOT_FIELD_NUMBER: _ClassVar[int]
     STORE_FIELD_NUMBER: _ClassVar[int]
     READERS_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    OTHER_ORIGINS_FIELD_NUMBER: _ClassVar[int]
     root: bytes
     store: str
     readers: _containers.RepeatedScalarFieldContainer[str]
     group: str
     origin: bytes
-    def __init__(self, root: _Optional[bytes] = ..., store: _Optional[str] = ..., readers: _Optional[_Iterable[str]] = ..., group: _Optional[str] = ..., origin: _Optional[bytes] = ...) -> None: ...
+    other_origins: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, root: _Optional[bytes] = ..., store: _Optional[str] = ..., readers: _Optional[_Iterable[str]] = ..., group: _Optional[str] = ..., origin: _Optional[bytes] = ..., other_origins: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ContentRequest(_message.Message):
-    __slots__ = ("root", "token", "first", "pieces", "listens", "heard", "room")
+    __slots__ = ("root", "token", "first", "pieces", "listens", "heard", "room", "more", "rejected")
     ROOT_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +42,8 @@ class ContentRequest(_message.Message):
     LISTENS_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
     ROOM_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    REJECTED_FIELD_NUMBER: _ClassVar[int]
     root: bytes
     token: str
     first: int
@@ -47,7 +51,9 @@ class ContentRequest(_message.Message):
     listens: bool
     heard: int
     room: int
-    def __init__(self, root: _Optional[bytes] = ..., token: _Optional[str] = ..., first: _Optional[int] = ..., pieces: _Optional[_Iterable[_Union[ContentPiece, _Mapping]]] = ..., listens: bool = ..., heard: _Optional[int] = ..., room: _Optional[int] = ...) -> None: ...
+    more: bool
+    rejected: bytes
+    def __init__(self, root: _Optional[bytes] = ..., token: _Optional[str] = ..., first: _Optional[int] = ..., pieces: _Optional[_Iterable[_Union[ContentPiece, _Mapping]]] = ..., listens: bool = ..., heard: _Optional[int] = ..., room: _Optional[int] = ..., more: bool = ..., rejected: _Optional[bytes] = ...) -> None: ...
 
 class ContentPiece(_message.Message):
     __slots__ = ("cid", "at", "length", "alone")

@@ -1,0 +1,117 @@
+"""Make room in a store, both under its limit and on its disk."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from ...errors import ContentStoreFull
+from ._leases import Leases
+from ._space import Disk, evictable_bytes
+from .collecting import Collection, reclaim, sweep
+from .index import Index
+from .reads import Reads
+from .reserve import Reserve
+from .segments import Segments, failing
+from .writing import Writer
+
+
+class Evictor:
+    """Runs the collections of one open store. Methods raise `ContentFailed`.
+
+    Args:
+        size: bytes of a segment.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        index: Index,
+        segments: Segments,
+        leases: Leases,
+        writer: Writer,
+        reads: Reads,
+        reserve: Reserve,
+        *,
+        size: int,
+        now_us: Callable[[], int],
+    ) -> None:
+        self._folder = folder
+        self._index = index
+        self._segments = segments
+        self._leases = leases
+        self._writer = writer
+        self._reads = reads
+        self._reserve = reserve
+        self._size = size
+        self._now_us = now_us
+        self._disk = Disk(folder)
+
+    def can_take(self, size: int) -> bool:
+        """Whether `size` more bytes fit, if need be after evicting all that may be evicted. Evicts nothing."""
+        self._writer.measure()
+        lacking = size - min(self._writer.room, self._disk.free)
+        if lacking <= 0:
+            return True
+        self._writer.commit()
+        leased, now_us = self._leases.current(), self._now_us()
+        return any(evictable_bytes(self._index, leased, now_us, exact=exact) >= lacking for exact in (False, True))
+
+    def collect(self, most: int | None, progress: Callable[[int], None] | None = None) -> int:
+        """See `Collection.run`. Returns by how many bytes the store is smaller."""
+        return self._reserve.lend(lambda: self._collect(most, progress))
+
+    def release_space(self) -> None:
+        """Give the space of dropped trees back to the disk. On a full disk, that is left to a later collection."""
+
+        def release() -> None:
+            with failing(self._folder):
+                sweep(self._index)
+                reclaim(self._index, self._segments, self._size, None)
+
+        with suppress(ContentStoreFull):
+            self._reserve.lend(release)
+        self._writer.measure()
+
+    def before_write(self, size: int) -> None:
+        """Call `relieve_disk` once in a while."""
+        if self._disk.is_check_due(size):
+            self.relieve_disk(size)
+
+    def relieve_disk(self, size: int) -> None:
+        """Evict copies if `size` more bytes would leave the disk low on space."""
+        if shortage := self._disk.shortage(size):
+            with suppress(ContentStoreFull):  # the write itself may still succeed
+                if self._evict(shortage, messages=False) >= shortage:
+                    return
+            self._disk.back_off()
+
+    def after_failed_write(self, error: ContentStoreFull) -> bool:
+        """Evict after another program has filled the disk, or a quota was used up. Returns whether to try again."""
+        too_large = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EFBIG
+        return not too_large and self._evict(self._size, messages=True) > 0
+
+    def _evict(self, size: int, *, messages: bool) -> int:
+        """Free `size` bytes if possible. Returns the bytes of data that were freed."""
+
+        def evict() -> int:
+            self._writer.commit()
+            before = sum(self._index.lengths().values())
+            self._collect(self._index.occupied() - size, None, messages=messages)
+            return before - sum(self._index.lengths().values())
+
+        return self._reserve.lend(evict)
+
+    def _collect(self, most: int | None, progress: Callable[[int], None] | None, *, messages: bool = True) -> int:
+        self._writer.commit()
+        self._reads.tell()
+        before = self._index.occupied()
+        collection = Collection(
+            self._index, self._segments, self._leases, size=self._size, now_us=self._now_us(), progress=progress
+        )
+        with failing(self._folder):
+            collection.run(most, messages=messages)
+        self._writer.measure()
+        return before - self._index.occupied()

@@ -1,0 +1,100 @@
+"""How much a store can take, and what it may evict for that."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ..cid import Cid
+from ._host import free_space
+from ._leases import Leased
+from .index import STALE, Index
+from .trees import COMPLETE, DROPPED, HOLDERS, PARTIAL
+
+if TYPE_CHECKING:
+    from sqlite3 import Connection
+
+IDLE_US = 600 * 1_000_000
+"""An unfinished download may be evicted if nothing was added to it for this long."""
+LOW, LOW_PART = 1 << 30, 20
+"""A disk is low on space with less than `LOW` bytes free, or a twentieth of its size if that is less."""
+CHECK_BYTES = 1 << 20
+"""Bytes that are written between two checks of the disk."""
+FUTILE_BYTES = 64 << 20
+"""The same at most, after an eviction that could not free enough."""
+
+
+class Rules:
+    """Conditions on the table of trees, in SQL.
+
+    Attributes:
+        unspared: the tree is not being read, and does not come from a stale index.
+        abandoned: the tree is unfinished, and its writer has ended.
+        left: the tree is unfinished, and abandoned or idle.
+        evictable: the tree goes if its room is needed.
+    """
+
+    def __init__(self, db: Connection, leased: Leased, now_us: int) -> None:
+        read: set[int] = set()
+        for root in leased.read:
+            found = db.execute(f"{HOLDERS} UNION SELECT id FROM trees WHERE root = ?2", (root.digest, root.to_bytes()))
+            read.update(tree for (tree,) in found)
+        (first,) = db.execute("SELECT value FROM meta WHERE name = ?", (STALE,)).fetchone() or (0,)
+        self.unspared = f"(+id >= {int(first)} AND +id NOT IN ({', '.join(map(str, read))}))"
+        self.abandoned = f"(state = {PARTIAL} AND id IN ({', '.join(map(str, leased.abandoned))}))"
+        self.left = f"({self.abandoned} OR state = {PARTIAL} AND pinned = 0 AND used_us <= {now_us - IDLE_US})"
+        self.evictable = (
+            f"(state = {DROPPED} OR {self.unspared} AND (state = {COMPLETE} AND pinned = 0 OR {self.left}))"
+        )
+
+
+def evictable_bytes(index: Index, leased: Leased, now_us: int, *, exact: bool) -> int:
+    """Bytes that an eviction can free. Without `exact`, a lower bound that does not visit every block."""
+    with index.reading() as db:
+        kept = f"FROM trees WHERE NOT {Rules(db, leased, now_us).evictable}"
+        counted = kept if exact else f"{kept} AND state = {PARTIAL}"
+        blocks = f"SELECT block FROM members WHERE tree IN (SELECT id {counted})"
+        (needed,) = db.execute(f"SELECT total(length) FROM blocks WHERE id IN ({blocks})").fetchone()
+        if not exact:
+            needed += db.execute(f"SELECT total(size) {kept} AND state = {COMPLETE}").fetchone()[0]
+        return max(int(db.execute("SELECT total(length) FROM segments").fetchone()[0] - needed), 0)
+
+
+def are_kept(index: Index, leased: Leased, now_us: int, cids: Sequence[Cid]) -> list[bool]:
+    """For each block, whether the store has it and would not evict it."""
+    with index.reading() as db:
+        query = f"SELECT 1 FROM trees WHERE id IN ({HOLDERS}) AND NOT {Rules(db, leased, now_us).evictable} LIMIT 1"
+        return [db.execute(query, (cid.digest,)).fetchone() is not None for cid in cids]
+
+
+class Disk:
+    """Watches the free space of a store's disk, which other programs fill as well."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._unchecked = 0
+
+    @property
+    def free(self) -> int:
+        """Bytes that can be written."""
+        return free_space(self._folder)[0]
+
+    def shortage(self, size: int) -> int:
+        """Bytes to evict so that the disk is not low on space after `size` more bytes."""
+        free, total = free_space(self._folder)
+        low = min(LOW, total // LOW_PART)
+        lacking = low + size - free
+        return max(lacking, low // 4) if lacking > 0 else 0
+
+    def is_check_due(self, size: int) -> bool:
+        """Count a write. Returns whether the disk should be checked first."""
+        self._unchecked -= size
+        if self._unchecked >= 0:
+            return False
+        self._unchecked = CHECK_BYTES
+        return True
+
+    def back_off(self) -> None:
+        """Check less often, because nothing is left to evict."""
+        self._unchecked = min(self.free // 2, FUTILE_BYTES)
