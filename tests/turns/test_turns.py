@@ -265,3 +265,23 @@ def test_only_answers_in_parts_are_durable() -> None:
         rpc(Ask, Part, durable="id")(in_parts)  # type: ignore[arg-type]  # pyright: ignore
     with pytest.raises(DefinitionError, match="leave key= out"):
         rpc(Ask, Part, durable=True, key=lambda ask: ask.text)(in_parts)
+
+
+def test_a_timeout_in_a_turn_works_while_the_turn_waits_for_its_journal():
+    class Flood(Agent):
+        @rpc(Ask, Part, durable=True)
+        async def flood(self, ask: Ask, ctx: Context):
+            try:
+                async with asyncio.timeout(0.1):
+                    while True:
+                        yield Part(text="more")
+            except TimeoutError:
+                yield Part(text="enough")
+
+    async def scenario(sim):
+        node = await sim.node("one", agents=[Flood()])
+        sim.link(delay_s=(0.01, 0.01))
+        async with node.stream(Flood.flood, Ask(text=""), to="flood") as answer:
+            assert [part.text async for part in answer][-2:] == ["more", "enough"]
+
+    Simulation(1).run(scenario)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
-from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from ...agents.context import Context
 from ...errors import AgentBusError
 from ...messaging.messages import full_name
+from ...runtime._generators import drive
 from ...runtime.durable_worker import Superseded
 from ...runtime.worker import failure_of
 from ._cancelling import cancel
@@ -91,15 +90,18 @@ async def _handle(
     ctx: TurnContext, reply: type[Message], speak: Speak, journal: Journal, course: Course
 ) -> Exception | None:
     """Stores the parts that the handler gives, but for those that are stored. Returns the error that has ended it."""
+
+    async def store(parts: AsyncIterator[Message]) -> None:
+        async for part in parts:
+            if not isinstance(part, reply):
+                raise TypeError(f"the turn has yielded a {type(part).__name__}, not a {full_name(reply)}")
+            if course.speak():
+                journal.add(Part(part.SerializeToString()))
+            if journal.behind:
+                await journal.stored()
+
     try:
-        async with aclosing(cast("Any", speak(ctx))) as parts:
-            async for part in parts:
-                if not isinstance(part, reply):
-                    raise TypeError(f"the turn has yielded a {type(part).__name__}, not a {full_name(reply)}")
-                if course.speak():
-                    journal.add(Part(part.SerializeToString()))
-                if journal.behind:
-                    await journal.stored()
+        await drive(speak(ctx), store)
     except BaseException as raised:
         error = failure_of(raised)
         if error is None:
