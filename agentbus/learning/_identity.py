@@ -8,6 +8,7 @@ settings and the plans that made it, and a coordinator compares them with its ow
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from hashlib import sha256
@@ -91,7 +92,7 @@ class Identity:
 def setting(value: object) -> str:
     """Describe a rule or a server optimizer. A user's own class is described by its name, because its repr may vary."""
     if value is None or type(value).__module__.startswith(f"{__package__}."):
-        return repr(value)
+        return re.sub(r"\.0\b", "", repr(value))  # clipped(1) equals clipped(1.0)
     return str(getattr(value, "__name__", type(value).__name__))
 
 

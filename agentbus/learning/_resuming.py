@@ -57,7 +57,7 @@ class Checkpoints:
         training, post = self._training, self._post
         while True:
             try:
-                saved = await post.take(self._relate)
+                saved = await post.take(self._relate, partial(training.check_stand_by, self._stage))
                 model = await self._load(saved)
             except ContentNotFound:
                 await self._repair()

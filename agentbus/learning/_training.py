@@ -134,12 +134,20 @@ class Training:
             self._refuse(record, ["another program has started that run since this program's last call of rounds"])
         if saved.call_count <= stage.place:
             return Relation.UNRELATED if record.finished else Relation.SAME  # a loop was left, and the plan changes
+        self._compare(stage, record, saved)
+        return Relation.LATER if saved.call_count > stage.place + 1 else Relation.SAME
+
+    def check_stand_by(self, stage: Stage, record: Record) -> None:
+        """Compare this call with a living coordinator's run, even if that run has not completed a round yet."""
+        if record.identity is not None and not record.finished:
+            self._compare(stage, record, record.identity)
+
+    def _compare(self, stage: Stage, record: Record, saved: Identity) -> None:
         if (saved.training, saved.call_count) != self._written:
             found = list(setting_differences(saved, self.start.identity))
             if (call := saved.call(stage.place)) is not None:
                 found += plan_difference(call, stage.call), _too_few_rounds(stage, call.rounds)
             self._refuse(record, found)
-        return Relation.LATER if saved.call_count > stage.place + 1 else Relation.SAME
 
     def _refuse(self, record: Record, differences: list[str]) -> None:
         if found := "; ".join(filter(None, differences)):

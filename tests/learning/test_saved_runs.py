@@ -13,6 +13,7 @@ from agentbus.learning import (
     NamedWeights,
     Update,
     adam,
+    clipped,
     drop_run,
     list_runs,
     masks,
@@ -97,6 +98,14 @@ def test_plan_is_compared_by_its_values():
     assert simulate(pair(), work) == [3]
 
 
+def test_rule_is_compared_by_its_values():
+    async def work(_, node):
+        await interrupt(toys(node, rule=clipped(1)), 3, after=2)
+        return await numbers(toys(node, rule=clipped(1.0)), 3)
+
+    assert simulate(pair(), work) == [3]
+
+
 def test_number_of_rounds_may_grow_but_not_fall_below_the_saved_round():
     async def work(_, node):
         await interrupt(toys(node), 5, after=3)
@@ -129,16 +138,17 @@ def test_run_without_a_round_is_not_in_the_way():
     assert simulate(pair(), work) == [1, 2]
 
 
-def test_stand_by_that_differs_gets_the_error_while_the_coordinator_works():
+@pytest.mark.parametrize("takes_s", [0.2, 5.0], ids=["after a round", "in the first round"])
+def test_stand_by_that_differs_gets_the_error_while_the_coordinator_works(takes_s):
     async def work(sim, node):
         first = asyncio.create_task(numbers(toys(node, privacy=masks(2)), 20))
         await sim.sleep(0.5)
         with pytest.raises(ConfigurationError, match="privacy=None"):
             await numbers(toys(await sim.node("other")), 20)
-        assert not first.done()
+        assert sim.now() < 4.0
         return await first
 
-    assert simulate({name: Adds(1, takes_s=0.2) for name in "ab"}, work) == list(range(1, 21))
+    assert simulate({name: Adds(1, takes_s=takes_s) for name in "ab"}, work) == list(range(1, 21))
 
 
 async def three_calls(federation):
@@ -317,3 +327,20 @@ async def test_coordinator_on_a_new_disk(learner, survives, expected, warning, t
             assert await numbers(federation, 4) == expected
     assert federation.weights[0][-1] == 4.0
     assert warning in caplog.text
+
+
+@pytest.mark.parametrize(("survives", "expected"), [(True, [[], [1, 2, 3]]), (False, [[1, 2, 3]] * 2)])
+async def test_program_with_several_calls_on_a_new_disk(survives, expected, tmp_path):
+    url, start = f"memory://{tmp_path.name}", [np.zeros(300_000)]
+    async with Node(url, agents={"a": Steps(1)}, content=tmp_path / "learner") as site:
+        async with Node(url, content=tmp_path / "old") as node:
+            federation = toys(node, start, enough=1)
+            await numbers(federation, 3, step=10)
+            await interrupt(federation, 3, after=1, step=1)
+        if not survives:
+            await site.remove("a")
+            await site.add(Steps(1), name="a")
+        async with Node(url, content=tmp_path / "new") as node:
+            federation = toys(node, start, enough=1)
+            assert [await numbers(federation, 3, step=step) for step in (10, 1)] == expected
+    assert federation.weights[0][-1] == 33.0

@@ -66,6 +66,7 @@ class Post:
         self._next: Saved | None = None
         self._saving: asyncio.Task[None] | None = None
         self._relate: Callable[[Record], Relation] = lambda _: Relation.SAME
+        self._check: Callable[[Record], None] = lambda _: None
         self.record = Record()
 
     def again(self) -> Post:
@@ -123,12 +124,15 @@ class Post:
 
     # -- beginning -------------------------------------------------------------------------------------------------
 
-    async def take(self, relate: Callable[[Record], Relation] | None = None) -> Saved | None:
+    async def take(
+        self, relate: Callable[[Record], Relation] | None = None, check: Callable[[Record], None] | None = None
+    ) -> Saved | None:
         """Waits while another coordinator works. Call it again after a `Conflict`.
 
         Args:
             relate: is called with each record before the record is used or claimed, and may raise an error. For a
                 record of a later call, `take` returns the weights without waiting.
+            check: is called with the newest record while another coordinator is at work, and may raise an error.
 
         Returns:
             None: begin a new run. With `finished`: the run that this coordinator has waited for is over. Else: go on
@@ -139,7 +143,7 @@ class Post:
             ContentNotFound: the weights are on a machine that is not there.
             StorageFull, CheckpointInvalid.
         """
-        self._relate = relate or self._relate
+        self._relate, self._check = relate or self._relate, check or self._check
         await self._leave()
         await self._check_permission()
         records = await self._records.read()
@@ -187,6 +191,8 @@ class Post:
         records = await self._records.read()
         ended = self._ended(records)
         if records:
+            if ended is None and self._turn is not None and self._turn.contested:
+                self._check(records[-1])
             self._large.ahead(ended or records[-1])
         return ended
 

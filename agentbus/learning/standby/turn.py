@@ -29,6 +29,9 @@ class Turn:
         bucket: where the lease is.
         key: the lease's.
         me: names the coordinator among all of its node.
+
+    Attributes:
+        contested: whether `come` has seen another coordinator renew the lease.
     """
 
     def __init__(self, node: Node, bucket: Bucket, key: str, me: str) -> None:
@@ -39,7 +42,9 @@ class Turn:
         self._leases = Leases(
             bucket, holder, config=CONFIG, judge=Judge(node), on_acquired=lambda _key, token: self._acquired(token)
         )
+        self._first_seen_s: dict[Holder, float] = {}
         self.token = 0
+        self.contested = False
 
     def _acquired(self, token: int) -> None:
         self.token = token
@@ -67,10 +72,17 @@ class Turn:
                     async for change in changes:
                         if change.deleted:
                             lease.nudge()
+                        else:
+                            self._see(decode(change.value).holder)
                         if (found := await look()) is not None:
                             return found
             except (StorageFailed, NotConnected):
                 await asyncio.sleep(RETRY_S)
+
+    def _see(self, holder: Holder) -> None:
+        now = asyncio.get_running_loop().time()
+        held_s = now - self._first_seen_s.setdefault(holder, now)
+        self.contested = holder != self._leases.me and held_s >= CONFIG.renew_s / 2
 
     async def unless_held(self) -> Holder | None:
         """Take the lease if it is free or its holder has died. Otherwise return the living holder."""
