@@ -22,7 +22,7 @@ CHUNK_S = 10.0
 
 async def agree(model: SharedModel, peers: Mapping[str, GossipIdentity], run: int, ctx: Context) -> None:
     """Replace each frozen array that differs from the chosen copy. An array that no peer provides is thawed."""
-    voters: dict[str, Sequence[int]] = {name: peer.hashes for name, peer in peers.items() if peer.settled}
+    voters: Mapping[str, Sequence[int]] = {name: peer.hashes for name, peer in peers.items() if peer.settled}
     voters = voters or {ctx.me: list(model.hashes)} | {name: peer.hashes for name, peer in peers.items()}
     differing: dict[int, list[str]] = {}
     for place in model.layout.frozen:
