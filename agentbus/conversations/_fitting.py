@@ -13,7 +13,7 @@ from itertools import groupby
 
 from ..errors import ModelRefused
 from ._repair import repaired, unanswered, unread, withholding
-from ._sizes import Scale, request_size, shared, size_of
+from ._sizes import Scale, bytes_of, request_size, shared, size_of
 from .chat import Heard, Offer, Progress, Provider, Said, Usage
 from .models._overflow import overflow_of
 from .sessions import Session, SessionFull
@@ -152,12 +152,13 @@ class Fitting:
         view = _with_shorter_results(self._draft, room)
         if request_size(view) <= room or self._session.overflow == "refuse":
             return view
+        view = _with_shorter_answer(view, room)
         gone = _dispensable(view, room)
         rest = [each for position, each in enumerate(view) if position not in gone]
         if not gone or request_size(rest) > room:
             return rest  # there is no room for a summary, so the stored history waits for the next turn
         self._draft = await self._session.without(self._draft, gone, room - request_size(rest))
-        return _with_shorter_results(self._draft, room)
+        return _with_shorter_answer(_with_shorter_results(self._draft, room), room)
 
 
 def _last_question(said: Sequence[Said]) -> int:
@@ -171,6 +172,16 @@ def _dispensable(said: Sequence[Said], room: int) -> frozenset[int]:
     previous = _last_question(said[: _last_question(said)])
     older = frozenset(position for position in oldest(said, sizes, room // 2) if position < previous)
     return older | oldest(said, sizes, room * 5 // 6)
+
+
+def _with_shorter_answer(said: Sequence[Said], room: int) -> list[Said]:
+    """The history with only the end of the previous answer, if that answer fills the context. Such an answer was
+    probably cut off, and the model needs its end in order to go on."""
+    found, position = list(said), _last_question(said) - 1
+    if position >= 0 and said[position].role == "assistant" and bytes_of(said[position].text) > room * 2 // 3 > 0:
+        end = said[position].text.encode()[-(room // 2) :].decode("utf-8", "ignore")
+        found[position] = replace(said[position], text=f"[...]{end}", extra="")
+    return found
 
 
 def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:

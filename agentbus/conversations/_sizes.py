@@ -24,8 +24,11 @@ def size_of(said: Said) -> int:
     """Bytes that a message adds to a request."""
     if said.withheld:
         return AROUND
-    calls = sum(bytes_of(call.name + call.arguments) + AROUND for call in said.calls)
-    return bytes_of(said.text) + calls + bytes_of(said.extra) + IMAGE * len(said.images) + AROUND
+    size = bytes_of(said.text) + AROUND
+    if said.calls or said.extra or said.images:
+        size += sum(bytes_of(call.name + call.arguments) + AROUND for call in said.calls)
+        size += bytes_of(said.extra) + IMAGE * len(said.images)
+    return size
 
 
 def request_size(said: Sequence[Said], offers: Sequence[Offer] = ()) -> int:

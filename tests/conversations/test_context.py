@@ -3,8 +3,9 @@
 import pytest
 
 from agentbus.conversations import Said, SessionFull, Usage
+from agentbus.conversations.models.scripted_server import Fault
 from agentbus.conversations.talking import SUMMARIZE
-from agentbus.errors import ModelRefused
+from agentbus.errors import AnswerCutOff, ModelRefused
 
 from .world import call, chatting, in_order, refusal
 
@@ -55,6 +56,16 @@ async def test_context_is_measured_by_the_counts_of_the_server():
         await talk_long(chat)
         sizes = [sum(len(each["content"]) for each in request["messages"]) for request in chat.server.requests]
         assert max(sizes) <= 2000
+
+
+@pytest.mark.parametrize("options", [{"takes": 600}, {"context": 600}])
+async def test_answer_that_fills_the_context_can_be_continued(options):
+    async with chatting(in_order([f"{PAGE * 6}and then", Fault(finish="length")]), **options) as chat:
+        with pytest.raises(AnswerCutOff):
+            await chat.ask("a story")
+        assert await chat.ask("go on") == "fine"
+        assert chat.sent[0] == "a story"
+        assert chat.sent[1].endswith("ab and then")
 
 
 async def test_absurd_count_does_not_end_a_conversation():
