@@ -168,7 +168,7 @@ def pin(store: BlockStore, root: Cid, realm: str) -> None:
     """Keeps content that is in the store, by itself or as a part of other content. Raises `ContentNotFound`."""
     if store.pin(root, realm):
         return
-    trees = [tree for tree in store.holds(root, realm) if tree.complete]
+    trees = [tree for tree in store.readable(root, realm) if tree.complete]
     if not trees:
         raise ContentNotFound(f"{root} was removed from the store meanwhile: try again")
     for tree in trees:  # each has its own readers

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from ..errors import ContentNotFound
+from ..observability._terminal import shell_word
 from .cid import RAW, Cid
 from .dag import Kind, Link, read_node
 from .folders import FolderWalk
@@ -51,7 +52,9 @@ async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
     for name in names:
         found = [link async for link in _links(folder, block, name)]
         if not found:
-            raise ContentNotFound(f"{folder} has no entry {name!r}: `agentbus content ls {folder}` shows what it has")
+            raise ContentNotFound(
+                f"{folder} has no entry {shell_word(name)}: `agentbus content ls {folder}` shows what it has"
+            )
         folder = found[0].cid
     return folder
 

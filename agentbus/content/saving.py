@@ -57,6 +57,9 @@ FOLDERS = frozenset({Kind.FOLDER, Kind.SHARD})
 class TargetDiffers(ContentFailed):
     """The target holds other content. Remedy: choose another path, or replace the target."""
 
+    problem = ""
+    """The message without the remedy."""
+
 
 class _Item(NamedTuple):
     """An entry of the content.
@@ -299,9 +302,10 @@ class _Update:
 
 def _differs(top: Path, path: Path, why: str) -> TargetDiffers:
     detail = "" if path == top else f" ({shown(str(path.relative_to(top)))} {why})"
-    return TargetDiffers(
-        f"{top} holds other content{detail}. Name a new or empty folder, or pass replace=True to make it equal"
-    )
+    problem = f"{top} holds other content{detail}"
+    error = TargetDiffers(f"{problem}. Name a new or empty folder, or pass replace=True to replace what is there")
+    error.problem = problem
+    return error
 
 
 def kind_of(cid: Cid, get: Get) -> Kind:

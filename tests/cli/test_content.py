@@ -91,6 +91,8 @@ async def test_lists_name_everything_and_steer_no_terminal(shell: Shell) -> None
 
 async def test_a_file_is_replaced_only_if_it_was_named(shell: Shell) -> None:
     cid = await shell.told("add", "photos")
+    for _ in range(2):
+        assert await shell.told("get", f"{cid}/-rf") == "-rf"
     (shell.folder / "-rf").write_text("mine")
     refused = await shell.run("get", f"{cid}/-rf")
     assert refused.status == 1

@@ -63,7 +63,14 @@ def _terms(parser: ArgumentParser) -> None:
 
 def _add_words(parser: ArgumentParser) -> None:
     parser.add_argument("paths", nargs="+", metavar="PATH", help="files and folders; - for standard input")
-    parser.add_argument("--hidden", action="store_true", help="with the files in folders whose names begin with a dot")
+    parser.add_argument("--hidden", action="store_true", help="also add entries whose names start with a dot")
+    parser.add_argument(
+        "--links",
+        choices=("auto", "follow", "keep"),
+        default="auto",
+        help="what to do with symbolic links that lead out of a folder: auto follows those of the Hugging Face cache"
+        " and leaves out the others, follow follows all, keep stores them as links (default: auto)",
+    )
     parser.add_argument("--only-hash", action="store_true", help="print the addresses, and add nothing")
     parser.add_argument("--group", metavar="NAME", help="encrypt it for the present members of a group")
     parser.add_argument("--keeper", metavar="KEY", help="with --group: the public key of the group's keeper, U...")
@@ -88,9 +95,12 @@ def _get_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "-o",
         "--output",
-        default=".",
         metavar="PATH",
-        help="the new file or folder, or a folder to put it into; - for standard output (default: the working folder)",
+        help="the file or folder to write; PATH/ to write into a folder; - for standard output (default: write into the"
+        " working folder)",
+    )
+    parser.add_argument(
+        "--replace", action="store_true", help="make the target of -o equal to the content, and delete all else in it"
     )
     add_link(parser)
 
@@ -129,6 +139,27 @@ def _unpin(arguments: Namespace) -> int:
     return unpin(arguments)
 
 
+def _rm(arguments: Namespace) -> int:
+    from ..content.keeping import rm
+
+    return rm(arguments)
+
+
+def _verify_words(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--repair",
+        action="store_true",
+        help="fetch damaged blocks from other stores, and recover data that is missing from the index",
+    )
+    add_link(parser, realm_help="the realm in which --repair asks for blocks")
+
+
+def _verify(arguments: Namespace) -> int:
+    from ..content._verifying import verify
+
+    return verify(arguments)
+
+
 def _gc_words(parser: ArgumentParser) -> None:
     pass
 
@@ -142,6 +173,8 @@ def _gc(arguments: Namespace) -> int:
 def _why_words(parser: ArgumentParser) -> None:
     _address(parser)
     parser.add_argument("--made-from", action="store_true", help="show what was made from it, instead of its sources")
+    parser.add_argument("--envelope", action="store_true", help="print its statements as DSSE envelopes, one per line")
+    parser.add_argument("--public-key", action="store_true", help="print the keys that signed them, in PEM format")
     parser.add_argument("--limit", type=count, default=LIMIT, metavar="N", help=f"lines to show (default: {LIMIT})")
     add_link(parser)
 
@@ -198,6 +231,8 @@ ACTS = {
     "ls": Act(summary="show what the store has, or what is in a folder", configure=_ls_words, execute=_ls),
     "pin": Act(summary="keep content, fetched if it is not here", configure=_pin_words, execute=_pin),
     "unpin": Act(summary="let content be removed when room is needed", configure=_pin_words, execute=_unpin),
+    "rm": Act(summary="remove content, and end all access to it on this store", configure=_address, execute=_rm),
+    "verify": Act(summary="check all blocks of the store", configure=_verify_words, execute=_verify),
     "gc": Act(summary="remove all that is not pinned", configure=_gc_words, execute=_gc),
     "why": Act(summary="show what content was made from", configure=_why_words, execute=_why),
     "import": Act(summary="add the content of a CAR file", configure=_import_words, execute=_import),

@@ -1,4 +1,4 @@
-"""What ``agentbus content`` does: `adding`, `getting`, `keeping`, `cars`, `origins` and `serving` have its commands.
+"""What ``agentbus content`` does: each module has a group of its subcommands.
 
 They work on this user's store. What it lacks is fetched by a node that lives as long as the command (`store`).
 

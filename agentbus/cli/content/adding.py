@@ -7,19 +7,20 @@ import secrets
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import IO
 
-from agentbus.content.adding import Addition, add, name_of
+from agentbus.content._access import wider_access
+from agentbus.content._links import Selection
+from agentbus.content.adding import Addition, add, address, name_of
 from agentbus.content.cid import Cid, parse_path
-from agentbus.content.files import FileBuilder
 from agentbus.content.groups import Hosted
-from agentbus.content.hashing import add_path
 from agentbus.content.service import Content
-from agentbus.content.stating import attester_of, origin_of
+from agentbus.content.stating import attester_of, folders_of, origin_of
 from agentbus.content.station import check_readers
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound
@@ -27,7 +28,7 @@ from agentbus.errors import ContentNotFound
 from ..failures import UsageError
 from ..output import line, note, record
 from .progress import Progress
-from .store import Missing, opened, resolved, with_node
+from .store import Missing, opened, resolved, warn, with_node
 
 STDIN = "-"
 NODE = "shell"
@@ -44,15 +45,17 @@ def add_all(arguments: Namespace) -> int:
         if arguments.group:
             raise UsageError("--only-hash can't tell the address of what --group encrypts: each addition has another")
         for path, source in zip(arguments.paths, sources, strict=True):
-            _tell(arguments, path, _address(source, hidden=arguments.hidden))
+            with _selection(arguments) as selection, Progress("reading") as progress:
+                cid = address(source, selection, progress)
+            _tell(arguments, path, str(cid))
         return 0
-    for address in arguments.made_from:
-        parse_path(address)
+    for each in arguments.made_from:
+        parse_path(each)
     hosted = _member(arguments)
     added: list[str] = []
     with opened() as store:
-        inputs = [_input(store, address) for address in arguments.made_from]
-        state = partial(_origin, arguments, inputs) if inputs else None
+        inputs = [_input(store, each) for each in arguments.made_from]
+        state = partial(_origin, arguments, store, inputs) if inputs else None
         for path, source in zip(arguments.paths, sources, strict=True):
             added.append(_add(store, arguments, source, hosted, state))
             _tell(arguments, path, added[-1])
@@ -128,7 +131,7 @@ def _input(store: BlockStore, address: str) -> Cid:
         ) from None
 
 
-def _origin(arguments: Namespace, inputs: Sequence[Cid], root: Cid) -> bytes:
+def _origin(arguments: Namespace, store: BlockStore, inputs: Sequence[Cid], root: Cid) -> bytes:
     identity = arguments.identity
     return origin_of(
         root,
@@ -137,6 +140,8 @@ def _origin(arguments: Namespace, inputs: Sequence[Cid], root: Cid) -> bytes:
         realm=arguments.realm,
         made_us=time.time_ns() // 1000,
         attester=None if identity is None else attester_of(identity.guard),
+        get=store.get,
+        folders=folders_of(arguments.made_from),
     )
 
 
@@ -149,19 +154,25 @@ def _add(
 ) -> str:
     name = name_of(source) if isinstance(source, Path) else ""
     made = replace(terms(arguments, name), group=arguments.group or "")
-    with Progress(f"adding {name}".rstrip()) as progress:
-        return str(add(Addition(store, made, hosted, state), source, progress, hidden=arguments.hidden))
+    with _selection(arguments) as selection, Progress(f"adding {name}".rstrip()) as progress:
+        root = add(Addition(store, made, hosted, state), source, progress, selection=selection)
+    warn_of_wider_access(store, root, made)
+    return str(root)
 
 
-def _address(source: Path | IO[bytes], *, hidden: bool) -> str:
-    with Progress("reading") as progress:
-        if isinstance(source, Path):
-            return str(add_path(source, hidden=hidden, progress=progress.more).cid)
-        builder = FileBuilder()
-        while data := source.read(1 << 20):
-            builder.add(data)
-            progress.more(len(data))
-        return str(builder.finish().cid)
+def warn_of_wider_access(store: BlockStore, root: Cid, made: Tree) -> None:
+    """Warns if an earlier addition lets more readers get the content than this addition does."""
+    if text := wider_access(store, root, made):
+        warn(text)
+
+
+@contextmanager
+def _selection(arguments: Namespace) -> Generator[Selection]:
+    """Its warnings are printed after the block, so that they do not run into the progress line."""
+    warnings: list[str] = []
+    yield Selection(hidden=arguments.hidden, links=arguments.links, warn=warnings.append)
+    for text in warnings:
+        warn(text)
 
 
 def _tell(arguments: Namespace, path: str, cid: str) -> None:

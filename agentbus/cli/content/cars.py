@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-import os
-import secrets
 import sys
 from argparse import Namespace
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import IO
 
 from agentbus.content.adding import Addition, blocks, keep, name_of
 from agentbus.content.car import frame, read_car, write_header
 from agentbus.content.cid import Cid
+from agentbus.content.saving import save_stream
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentInvalid
+from agentbus.observability._terminal import listed_name
 
-from ..failures import UsageError, printable
+from ..failures import UsageError
 from ..output import line, record
-from .adding import look_after_copies, terms
+from .adding import look_after_copies, terms, warn_of_wider_access
 from .progress import Progress
-from .store import Get, brought, opened, reader, writing
+from .store import Get, held, is_stdout, opened, reader, writing
 
 STD = "-"
 
@@ -33,6 +35,7 @@ def read(arguments: Namespace) -> int:
     with Path(arguments.file).open("rb") if named else sys.stdin.buffer as file, opened() as store:
         roots = _read(store, made, file)
         for root in roots:
+            warn_of_wider_access(store, root, made)
             if arguments.json:
                 record({"cid": str(root), "file": arguments.file})
             else:
@@ -61,33 +64,27 @@ def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
 
 def write(arguments: Namespace) -> int:
     """Writes content as a CAR file."""
-    if arguments.output == STD and sys.stdout.isatty():
+    if is_stdout(arguments.output) and sys.stdout.isatty():
         raise UsageError("a CAR file is not for a terminal: name a file with -o, or send the output elsewhere")
-    root = brought(arguments)
-    path = Path(arguments.output or f"{root}.car")
-    with opened() as store, Progress("writing") as progress:
-        if arguments.output == STD:
-            _write(root, reader(store), sys.stdout.buffer, progress)
+    with held(arguments) as (store, root):
+        if is_stdout(arguments.output):
+            with Progress("writing") as progress:
+                sys.stdout.buffer.writelines(_archive(root, reader(store), progress.more))
             sys.stdout.buffer.flush()
             return 0
-        new = path.with_name(f".{path.name[:100]}.{secrets.token_hex(4)}.part")
-        with writing(path):
-            try:
-                with new.open("xb") as file:
-                    _write(root, reader(store), file, progress)
-                os.replace(new, path)
-            finally:
-                new.unlink(missing_ok=True)
+        path = Path(arguments.output or f"{root}.car")
+        with writing(path) as written:
+            save_stream(_archive(root, reader(store), written), path, partial(written, 0))
     if arguments.json:
         record({"cid": str(root), "path": str(path)})
     else:
-        line(printable(str(path)))
+        line(listed_name(str(path)))
     return 0
 
 
-def _write(root: Cid, get: Get, file: IO[bytes], progress: Progress) -> None:
-    file.write(write_header([root]))
-    for cid in blocks(root, get):
+def _archive(root: Cid, get: Get, written: Callable[[int], None]) -> Iterator[bytes]:
+    yield write_header([root])
+    for cid in blocks(root, get, versions=True):
         data = get(cid)
-        file.write(frame(cid, data))
-        progress.more(len(data))
+        yield frame(cid, data)
+        written(len(data))

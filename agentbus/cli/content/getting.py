@@ -10,54 +10,71 @@ from functools import partial
 from pathlib import Path
 
 from agentbus.content.cid import RAW, Cid, parse_path
-from agentbus.content.dag import Kind, read_node
+from agentbus.content.dag import read_node
 from agentbus.content.files import FileWalk
 from agentbus.content.folders import read_folder
 from agentbus.content.groups import Keys
-from agentbus.content.listing import Entry
-from agentbus.content.saving import save
+from agentbus.content.listing import KINDS, Entry
+from agentbus.content.saving import FOLDERS, TargetDiffers, check_replaceable, kind_of, save
 from agentbus.content.sealed import SealedWalk
 from agentbus.content.service import Content
+from agentbus.content.settings import content_folder
 from agentbus.errors import ContentFailed
+from agentbus.observability._terminal import listed_name, shell_word
 
-from ..failures import printable
+from ..failures import UsageError
 from ..output import line, plain_table, record
-from .progress import Progress, sized
-from .store import Get, Missing, brought, opened, reader, resolved, with_node, writing
-
-STDOUT = "-"
-KINDS = {Kind.FOLDER: "folder", Kind.SHARD: "folder", Kind.SYMLINK: "link"}
+from .progress import sized
+from .store import Get, Missing, held, is_stdout, opened, reader, resolved, with_node, writing
 
 
 def get(arguments: Namespace) -> int:
     """Writes a file or folder."""
-    root, names = parse_path(arguments.address)
-    path = None if arguments.output == STDOUT else _target(arguments.output, names[-1] if names else str(root))
-    root = brought(arguments)
-    with opened() as store:
+    top, names = parse_path(arguments.address)
+    output: str | None = arguments.output
+    if output == "":
+        raise UsageError("-o is empty. Name a file or folder")
+    if arguments.replace and (output is None or is_stdout(output)):
+        raise UsageError(
+            "--replace deletes files, so it needs an explicit target. Name the file or folder with -o PATH"
+        )
+    into = output is None or output.endswith(os.sep)
+    name = names[-1] if names else str(top)
+    path = Path(output or ".") / name if into else Path(output or ".")
+    if arguments.replace:
+        check_replaceable(path, content_folder())  # before a long download
+    with held(arguments) as (store, root):
         read = reader(store)
         walk = partial(Keys(lambda: (arguments.identity,)).walk, get=read)
-        if path is None:
+        if is_stdout(output):
             _print(walk(root), read)
             return 0
-        with Progress(f"writing {path.name}") as progress, writing(path):
-            save(root, path, read, progress.more, walk)
+        is_folder = kind_of(root, read) in FOLDERS
+        if not (into or is_folder) and path.is_dir():
+            path, into = path / name, True
+            if arguments.replace:
+                check_replaceable(path, store.folder)
+        write = partial(save, replace=arguments.replace, overwrite=not into, make_room=store.make_room_for)
+        try:
+            with writing(path) as written:
+                write(root, path, read, written, walk)
+        except TargetDiffers as error:
+            raise _refusal(error, path, into=into) from None
     if arguments.json:
         record({"cid": str(root), "path": str(path)})
     else:
-        line(printable(str(path)))
+        line(listed_name(str(path)))
     return 0
 
 
-def _target(given: str, name: str) -> Path:
-    """The new path: below `given` if that is a folder. Only a file that the user has named is replaced."""
-    path = Path(given)
-    if not (path.is_dir() or given.endswith(os.sep)):
-        return path
-    path /= name
-    if os.path.lexists(path):
-        raise ContentFailed(f"{path} is there already: name the new file or folder with -o PATH")
-    return path
+def _refusal(error: TargetDiffers, path: Path, *, into: bool) -> ContentFailed:
+    if into:
+        return ContentFailed(
+            f"{path} is there already: name the new file or folder with -o PATH, or replace it with"
+            f" -o {shell_word(path)} --replace"
+        )
+    inside = f", or write into it with -o {shell_word(f'{path}{os.sep}')}" if path.is_dir() else ""
+    return ContentFailed(f"{error.problem}. Make it equal to the content with --replace{inside}")
 
 
 def _print(walk: FileWalk | SealedWalk, get: Get) -> None:
@@ -83,7 +100,7 @@ def ls(arguments: Namespace) -> int:
         for entry in found:
             record({"name": entry.name, "cid": entry.cid, "size": entry.size, "kind": entry.kind})
         return 0
-    rows = [(entry.cid, sized(entry.size), entry.kind, entry.name) for entry in found]
+    rows = [(entry.cid, sized(entry.size), entry.kind, listed_name(entry.name)) for entry in found]
     line(plain_table(("ADDRESS", "SIZE", "KIND", "NAME"), rows, ("SIZE",)))
     return 0
 

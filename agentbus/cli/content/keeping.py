@@ -1,4 +1,4 @@
-"""``agentbus content ls``, ``pin``, ``unpin`` and ``gc``: what the store keeps."""
+"""``agentbus content ls``, ``pin``, ``unpin``, ``rm`` and ``gc``: what the store keeps."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from agentbus.content.adding import pin as keep
 from agentbus.content.cid import Cid
 from agentbus.content.replicas.shelf import COPIES
 from agentbus.content.service import Content
-from agentbus.content.store import BlockStore, Tree
+from agentbus.content.store import RECOVERED, BlockStore, Tree
 from agentbus.errors import ContentNotFound
+from agentbus.observability._terminal import listed_name
 
 from ..arguments import REALM
 from ..output import line, note, plain_table, record
 from .progress import Progress, sized
-from .store import opened, with_node
+from .store import opened, warn, with_node
 
 COLUMNS = ("ADDRESS", "SIZE", "PINNED", "REALM", "READERS", "NAME")
 
@@ -25,26 +26,31 @@ def ls(arguments: Namespace) -> int:
     """Shows what the store has."""
     with opened() as store:
         trees = [tree for tree in store.trees(realm=arguments.realm) if tree.root is not None]
+        damaged = {tree.id for tree in trees if store.is_damaged(tree)}
         usage = store.usage()
     if arguments.json:
         for tree in trees:
-            record(_facts(tree))
+            record({**_facts(tree), "damaged": tree.id in damaged})
         return 0
     if not trees:
         note("nothing is here yet: agentbus content add PATH adds a file or folder")
         return 0
-    line(plain_table(COLUMNS, [_row(tree) for tree in trees], ("SIZE",)))
+    line(plain_table(COLUMNS, [_row(tree, damaged=tree.id in damaged) for tree in trees], ("SIZE",)))
     note(f"{sized(usage.used)} of {sized(usage.limit)} are used, {sized(usage.pinned)} of them pinned")
+    if damaged:
+        warn("some content is damaged. Run `agentbus content verify --repair`, or add the original again")
     return 0
 
 
-def _row(tree: Tree) -> tuple[str, ...]:
+def _row(tree: Tree, *, damaged: bool) -> tuple[str, ...]:
     readers = "everybody" if tree.public else ", ".join(tree.readers) or "members"
-    size = sized(tree.size) if tree.complete else "unfinished"
+    size = "damaged" if damaged else sized(tree.size) if tree.complete else "unfinished"
     for_others = tree.realm.endswith(COPIES)
     pinned = "no" if not tree.pinned else "for others" if for_others else "yes"
     realm, name = tree.realm.removesuffix(COPIES), "" if for_others else tree.name
-    return str(tree.root), size, pinned, realm, readers, name
+    if tree.realm == RECOVERED:
+        realm, readers = "", "this store only"
+    return str(tree.root), size, pinned, realm, readers, name and listed_name(name)
 
 
 def _facts(tree: Tree) -> dict[str, object]:
@@ -55,6 +61,7 @@ def _facts(tree: Tree) -> dict[str, object]:
         "pinned": tree.pinned,
         "for_others": tree.realm.endswith(COPIES),
         "realm": tree.realm.removesuffix(COPIES),
+        "recovered": tree.realm == RECOVERED,
         "public": tree.public,
         "readers": list(tree.readers),
         "name": tree.name,
@@ -86,8 +93,23 @@ def unpin(arguments: Namespace) -> int:
         realms = _realms(store, root, arguments.realm)
         for realm in realms:
             store.unpin(root, realm)
+        if any(tree.public and tree.realm in realms for tree in store.trees(root=root)):
+            warn(f"{root} stays public until it is collected. Run `agentbus content rm {root}` to withdraw it at once")
     if not realms:
         raise ContentNotFound(f"{root} is not in this store by itself: `agentbus content ls` shows what is")
+    return 0
+
+
+def rm(arguments: Namespace) -> int:
+    """Removes content, and names the other content through which it can still be read."""
+    root = Cid.parse(arguments.address)
+    with opened() as store:
+        removal = store.remove(root)
+    containers = list(dict.fromkeys(str(tree.root) for tree in removal.containers))
+    for each in containers:
+        warn(f"{root} can still be read, because it is a part of {each}. Run `agentbus content rm {each}` to end that")
+    if arguments.json:
+        record({"cid": str(root), "still_in": containers})
     return 0
 
 

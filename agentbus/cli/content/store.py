@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from argparse import Namespace
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from contextlib import contextmanager, suppress
@@ -12,11 +13,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from agentbus.content.adding import blocks
 from agentbus.content.cid import Cid, parse_path
 from agentbus.content.folders import read_folder
+from agentbus.content.saving import stoppable
 from agentbus.content.settings import content_folder, content_limit
 from agentbus.content.store import BlockStore
-from agentbus.errors import ContentFailed, ContentNotFound
+from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
+from agentbus.observability._terminal import shell_word
 
 from ..arguments import REALM
+from ..output import note
 from .progress import Progress
 
 if TYPE_CHECKING:
@@ -34,12 +38,19 @@ class Missing(ContentNotFound):
     """A block is not in the store: others may have it."""
 
 
+def warn(text: str) -> None:
+    """Prints a warning to standard error."""
+    note(f"warning: {text}")
+
+
 @contextmanager
-def opened() -> Generator[BlockStore]:
-    """The store, for a ``with`` block."""
+def opened(*, quiet: bool = False) -> Generator[BlockStore]:
+    """The store, for a ``with`` block. Prints its warnings, unless `quiet` says that the command does so elsewhere."""
     folder = content_folder()
     store = BlockStore(folder, limit=content_limit(folder))
     try:
+        for text in () if quiet else store.warnings():
+            warn(text)
         yield store
     finally:
         store.close()
@@ -52,8 +63,8 @@ def reader(store: BlockStore, missing: type[ContentNotFound] = ContentNotFound) 
         block = store.get(cid)
         if block is None:
             raise missing(
-                f"block {cid} was removed, or damaged on the disk: add the content again, or unpin it, run `agentbus"
-                " content gc` and get it from others"
+                f"block {cid} was removed, or damaged on the disk: add the content again, or run `agentbus content"
+                " verify --repair`"
             )
         return block
 
@@ -72,14 +83,16 @@ def resolved(store: BlockStore, address: str) -> Cid:
     for name in names:
         entry = next(read_folder(root, reader(store, Missing), name), None)
         if entry is None:
-            raise ContentNotFound(f"{root} has no entry {name!r}: `agentbus content ls {root}` shows what it has")
+            raise ContentNotFound(
+                f"{root} has no entry {shell_word(name)}: `agentbus content ls {root}` shows what it has"
+            )
         root = entry.cid
     return root
 
 
 def is_whole(store: BlockStore, root: Cid, realm: str | None) -> bool:
     """Whether all blocks of some content are in the store: it was added or fetched, or is a part of what was."""
-    trees = chain(store.trees(root=root), store.holds(root, realm or REALM))
+    trees = chain(store.trees(root=root), store.readable(root, realm or REALM))
     if not any(tree.complete for tree in trees):
         return False
     found = blocks(root, reader(store, Missing))
@@ -95,7 +108,7 @@ def is_whole(store: BlockStore, root: Cid, realm: str | None) -> bool:
 def brought(arguments: Namespace) -> Cid:
     """The content that ``arguments.address`` leads to, all of it in the store: fetched if it was not. Raises as
     `resolved` and `Content.fetch`."""
-    with opened() as store, suppress(Missing):
+    with opened(quiet=True) as store, suppress(Missing):
         root = resolved(store, arguments.address)
         top, _ = parse_path(arguments.address)
         if any(is_whole(store, cid, arguments.realm) for cid in dict.fromkeys((root, top))):
@@ -109,10 +122,37 @@ def brought(arguments: Namespace) -> Cid:
 
 
 @contextmanager
-def writing(path: Path) -> Generator[None]:
-    """Tells which path can't be written, and not which temporary file beside it."""
+def held(arguments: Namespace) -> Generator[tuple[BlockStore, Cid]]:
+    """The store and the result of `brought`, which is protected from collection during the ``with`` block. The address
+    has the CID version in which the user or its folder wrote it."""
+    top, _ = parse_path(arguments.address)
+    with opened() as store, store.reading(top):
+        root = brought(arguments)
+        with suppress(Missing):
+            root = resolved(store, arguments.address)
+        with store.reading(root):
+            yield store, root
+
+
+def is_stdout(output: str | None) -> bool:
+    """Whether ``-o`` names standard output, as ``-`` or by a path such as ``/dev/stdout``."""
+    return output in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+
+
+@contextmanager
+def writing(path: Path) -> Generator[Callable[[int], None]]:
+    """Yields a function that counts written bytes, shows the progress, and raises an exception after SIGTERM. An error
+    names the path, and not the temporary file beside it."""
     try:
-        yield
+        with stoppable(path, threading.Event()) as check, Progress(f"writing {path.name}") as progress:
+
+            def written(size: int) -> None:
+                check(size)
+                progress.more(size)
+
+            yield written
+    except AgentBusError:  # some are an OSError, too
+        raise
     except OSError as error:
         raise ContentFailed(f"can't write {path} ({error.strerror}): name another path with -o") from error
 
