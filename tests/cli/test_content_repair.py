@@ -1,0 +1,69 @@
+"""``agentbus content rm`` and ``verify``, and the warnings that lead to them."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from agentbus import Node
+from tests.cli.test_content import Shell
+from tests.content.trees import make
+from tests.nats_server import NatsServer
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Shell:
+    made = Shell(make(tmp_path / "anna", {"data": {"list": "customers"}}))
+    (made.folder / "big").write_bytes(os.urandom(3 << 20))
+    return made
+
+
+async def test_narrowing_access_names_rm_and_rm_names_what_still_gives_access(shell: Shell) -> None:
+    cid = await shell.told("add", "--public", "data/list")
+    for words in (("unpin", cid), ("add", "data/list")):
+        assert f"agentbus content rm {cid}" in (await shell.run(*words)).err
+    folder = await shell.told("add", "data")
+    removed = await shell.run("rm", cid, "--json")
+    assert removed.objects == [{"cid": cid, "still_in": [folder]}]
+    assert f"agentbus content rm {folder}" in removed.err
+    assert (await shell.run("rm", folder)).err == ""
+    assert (await shell.run("ls", "--json")).objects == []
+    assert (await shell.run("rm", folder)).status == 1
+
+
+async def test_verify_finds_damage_and_repairs_it_from_another_store(
+    shell: Shell, server: NatsServer, realm: str, tmp_path: Path
+) -> None:
+    cid = await shell.told("add", "big", "--realm", realm)
+    assert await shell.told("verify") == "4 blocks checked (3.0 MiB), 0 of them damaged"
+    [segment] = (shell.folder / ".home/content/segments").iterdir()
+    with segment.open("r+b") as file:
+        file.seek(1 << 20)
+        file.write(b"?" * 100)
+    found = await shell.run("verify")
+    assert (found.status, found.out.split()[:3]) == (1, ["damaged", cid, "big"])
+    assert "verify --repair" in found.err
+    assert "damaged" in await shell.told("ls")
+    async with Node(server.url, realm=realm, content=tmp_path / "other") as other:
+        await other.content.put(shell.folder / "big")
+        [report] = (await shell.run("verify", "--repair", "--json", "--url", server.url, "--realm", realm)).objects
+    assert (report["ok"], report["repaired"], report["damaged"]) == (True, [cid], [])
+    [tree] = (await shell.run("ls", "--json")).objects
+    assert (tree["pinned"], tree["damaged"]) == (True, False)
+
+
+async def test_commands_warn_of_a_lost_index_and_repair_recovers_the_content(shell: Shell) -> None:
+    cid = await shell.told("add", "big", "--public")
+    for file in (shell.folder / ".home/content").glob("index.db*"):
+        file.unlink()
+    for command in ("ls", "gc", "verify"):
+        assert (await shell.run(command)).err.count("verify --repair") == 1
+    assert (await shell.run("verify")).status == 1
+    assert f"recovered  {cid}" in await shell.told("verify", "--repair")
+    listed = await shell.run("ls")
+    assert "this store only" in listed.out
+    assert "warning" not in listed.err
+    await shell.told("get", cid, "-o", "copy")
+    assert (shell.folder / "copy").read_bytes() == (shell.folder / "big").read_bytes()
