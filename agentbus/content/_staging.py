@@ -15,8 +15,8 @@ import shutil
 import stat
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Generator, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from itertools import islice
@@ -31,9 +31,8 @@ TEMPORARY = re.compile(r"\..*\.[0-9a-f]{8}\.agentbus-(lock|part)", re.DOTALL)
 SWEPT = 2000
 """Entries of a folder that are searched for the lock files of other targets. Without a limit, saving many files into
 one folder would take quadratic time."""
-SYNC_THREADS = 8
+SYNC_THREADS = 32
 """Files that are synced at once. The file system commits them together, which is much faster for small files."""
-MAX_OPEN = 64
 ACL = "system.posix_acl_access"
 
 
@@ -41,25 +40,23 @@ class Staging:
     """The changes to one target, for a ``with`` block. Without `commit`, the target stays as it was."""
 
     def __init__(self) -> None:
+        self._token = secrets.token_hex(4)  # one for all, so names that a disk cannot tell apart collide early
         self._renames: deque[tuple[Path, Path]] = deque()
         self._trash: list[Path] = []
         self._unwanted: list[Path] = []
-        self._new_folders: list[Path] = []
-        self._threads = ThreadPoolExecutor(SYNC_THREADS, "content-sync")
-        self._syncing: deque[Future[None]] = deque()
+        self._unsynced: list[Path] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._threads.shutdown()
         for path in (*(part for part, _ in self._renames), *self._trash):
             with suppress(OSError):
                 remove(path)
 
     def part_for(self, path: Path) -> Path:
         """The hidden name under which the caller creates what `commit` renames to `path`."""
-        part = _part(path)
+        part = _part(path, self._token)
         self._renames.append((part, path))
         return part
 
@@ -70,7 +67,7 @@ class Staging:
     def make_folder(self, path: Path) -> None:
         """Creates a folder that `commit` syncs."""
         path.mkdir()
-        self._new_folders.append(path)
+        self._unsynced.append(path)
 
     def write(self, path: Path, chunks: Iterable[Buffer], replaces: Path | None = None) -> None:
         """Creates a file. If it `replaces` a regular file, it has that file's permissions before it has any data."""
@@ -81,25 +78,22 @@ class Staging:
             if old is not None and replaces is not None:
                 _copy_permissions(replaces, old, descriptor)
             _write_all(descriptor, chunks)
-        except BaseException:
+            if not os.access(path, os.R_OK):  # `commit` cannot open it again
+                os.fsync(descriptor)
+        finally:
             os.close(descriptor)
-            raise
-        self._syncing.append(self._threads.submit(_sync_and_close, descriptor))
-        if len(self._syncing) > MAX_OPEN:
-            self._syncing.popleft().result()
+        self._unsynced.append(path)
 
     def commit(self) -> None:
         """Gives all new files and folders their names, and returns when the names are on the disk."""
-        while self._syncing:
-            self._syncing.popleft().result()
-        deque(self._threads.map(_sync_folder, self._new_folders), 0)
+        _sync_all(self._unsynced)  # syncing while other files are created would slow both down
         changed = {path.parent for path in (*self._unwanted, *(path for _, path in self._renames))}
         try:
             self._rename_all()
         except (KeyboardInterrupt, SystemExit):  # stopping here would leave a mixture of two versions
             self._rename_all()
             raise
-        deque(self._threads.map(_sync_folder, changed), 0)
+        _sync_all(list(changed))
         while self._trash:
             remove(self._trash[-1])
             self._trash.pop()
@@ -119,7 +113,7 @@ class Staging:
 
     def _discard(self, path: Path) -> None:
         if os.path.lexists(path):
-            self._trash.append(_part(path))
+            self._trash.append(_part(path, secrets.token_hex(4)))
             try:
                 os.rename(path, self._trash[-1])
             except OSError as error:
@@ -227,11 +221,12 @@ def remove(path: Path) -> None:
 
 
 def _stem(path: Path) -> str:
-    return f".{path.name[:40]}.{sha256(os.fsencode(path.name)).hexdigest()[:8]}"
+    start, rest = path.name[:40], path.name[40:]
+    return f".{start}.{sha256(os.fsencode(rest)).hexdigest()[:8]}"
 
 
-def _part(path: Path) -> Path:
-    return path.with_name(f"{_stem(path)}.{secrets.token_hex(4)}{PART}")
+def _part(path: Path, token: str) -> Path:
+    return path.with_name(f"{_stem(path)}.{token}{PART}")
 
 
 def _write_all(descriptor: int, chunks: Iterable[Buffer]) -> None:
@@ -268,16 +263,25 @@ def _copy_permissions(path: Path, old: os.stat_result, descriptor: int) -> None:
         os.fchown(descriptor, old.st_uid, -1)
 
 
-def _sync_and_close(descriptor: int) -> None:
-    try:
-        os.fsync(descriptor)
-    except OSError as error:
-        if error.errno not in {errno.EINVAL, errno.ENOTSUP}:  # some network file systems cannot sync a folder
-            raise
-    finally:
-        os.close(descriptor)
+def _sync_all(paths: Sequence[Path]) -> None:
+    count = min(SYNC_THREADS, len(paths))
+    if count <= 1:
+        _sync(paths)
+        return
+    with ThreadPoolExecutor(count, "content-sync") as threads:
+        list(threads.map(_sync, (paths[first::count] for first in range(count))))
 
 
-def _sync_folder(path: Path) -> None:
-    with suppress(PermissionError):  # a folder can be writable but not readable
-        _sync_and_close(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
+def _sync(paths: Sequence[Path]) -> None:
+    for path in paths:
+        try:
+            descriptor = os.open(path, os.O_RDONLY)
+        except PermissionError:  # a folder can be writable but not readable
+            continue
+        try:
+            os.fsync(descriptor)
+        except OSError as error:
+            if error.errno not in {errno.EINVAL, errno.ENOTSUP}:  # some network file systems cannot sync a folder
+                raise
+        finally:
+            os.close(descriptor)

@@ -221,6 +221,7 @@ class _Update:
         self._replace = replace
         self._root = root
         self._left = [_Item(root, (), top, staged=False)]
+        self._missing: set[Path] = set()  # on a disk that ignores case, such a path can lead to an unwanted entry
         self._links: dict[tuple[str, ...], str] = {}
 
     def stage(self) -> None:
@@ -247,12 +248,15 @@ class _Update:
             target = self._links[item.names] = os.fsdecode(bytes(read_node(item.cid, self._get(item.cid)).data))
             if not target or "\0" in target:
                 raise ContentInvalid(f"the link {shown(item.path.name)} has no valid target. Add the folder again")
-            if item.staged or link_target(item.path) != target:
+            if self._is_new(item) or link_target(item.path) != target:
                 self._place(item).symlink_to(target)
-        elif item.staged or not self._is_saved(item):
+        elif self._is_new(item) or not self._is_saved(item):
             place = self._place(item)
             chunks = _chunks(self._walk(item.cid), self._get, self._progress, partial(self._check_room, place.parent))
             self._staging.write(place, chunks, None if item.staged else item.path)
+
+    def _is_new(self, item: _Item) -> bool:
+        return item.staged or item.path in self._missing
 
     def _is_saved(self, item: _Item) -> bool:
         found = status(item.path)
@@ -271,7 +275,7 @@ class _Update:
         if len(item.names) == DEEPEST:
             raise ContentInvalid(f"{self._root} has more than {DEEPEST} nested folders. Save one of them by itself")
         wanted = list(entries(item.cid, self._get))
-        path, staged = item.path, item.staged or not is_folder(item.path)
+        path, staged = item.path, self._is_new(item) or not is_folder(item.path)
         if staged:
             path = self._place(item)
             self._staging.make_folder(path)
@@ -290,6 +294,7 @@ class _Update:
         may_fill = not folder.names and (leftovers or not present)  # leftovers: a run was killed while it filled
         if wanted - present and not (may_fill or self._replace):
             raise _differs(self._top, folder.path / min(wanted - present), "is missing")
+        self._missing |= {folder.path / name for name in wanted - present}
         for name in leftovers:
             remove_leftover(folder.path / name)
 

@@ -58,7 +58,7 @@ async def test_get_and_export_write_into_pipes(shell: Shell) -> None:
     assert await shell.told("get", cid, "-o", "/dev/stdout") == "text"
     os.mkfifo(pipe := shell.folder / "pipe")
     for command in ("get", "export"):
-        with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
             await shell.told(command, cid, "-o", "pipe")
             assert reader.read().endswith(b"text")
     assert pipe.is_fifo()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
 from pathlib import Path
@@ -21,7 +22,7 @@ async def main(source: str, target: str, *options: str) -> None:
 
     def get(cid):
         if blocks[cid] == b"stall" and any(Path(target).parent.rglob("*.agentbus-part")):
-            print("writing", flush=True)
+            os.write(1, b"writing\n")
             asyncio.run_coroutine_threadsafe(signals.wait(), loop).result()
         return blocks[cid]
 
