@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from urllib.parse import quote
@@ -36,6 +37,12 @@ class Answer:
     size: int | None = None
     body: Iterator[bytes] = field(default_factory=lambda: iter(()))
 
+    def close(self) -> None:
+        """Releases what an unfinished body holds."""
+        if isinstance(self.body, Generator):
+            with suppress(ValueError):  # a thread is still taking a piece, and drops the last reference afterwards
+                self.body.close()
+
 
 def answer(blocks: PublicBlocks, asked: Asked) -> Answer:
     """Finds what is asked for. Blocks: call it in a thread.
@@ -63,12 +70,13 @@ def _block(blocks: PublicBlocks, asked: Asked) -> Answer:
 def _car(blocks: PublicBlocks, found: Found, asked: Asked) -> Iterator[bytes]:
     pieces = [write_header([found.last])]
     size = 0
-    for cid, block in walk(blocks, found, asked.scope, dups=asked.dups):
-        pieces.append(frame(cid, block))
-        size += len(block)
-        if size >= PIECE:
-            yield b"".join(pieces)
-            pieces, size = [], 0
+    with blocks.reading(found.last):
+        for cid, block in walk(blocks, found, asked.scope, dups=asked.dups):
+            pieces.append(frame(cid, block))
+            size += len(block)
+            if size >= PIECE:
+                yield b"".join(pieces)
+                pieces, size = [], 0
     if pieces:
         yield b"".join(pieces)
 

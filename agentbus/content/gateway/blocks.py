@@ -6,7 +6,7 @@ All of this blocks: the server calls it in a thread.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import ContentInvalid
@@ -37,6 +37,10 @@ class PublicBlocks:
         if any(tree.public and tree.complete for tree in holding(self._store, cid, self._realm)):
             return self._store.get(cid)
         return None
+
+    def reading(self, cid: Cid) -> AbstractContextManager[None]:
+        """Protects content from collection during a ``with`` block."""
+        return self._store.reading(cid)
 
     def root(self, cid: Cid) -> bytes:
         """The block that a client names. Raises `Declined` if it can't be had."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -124,7 +125,8 @@ class Gateway:
         response.content_length = found.size
         await response.prepare(request)
         if request.method == "GET":
-            await self._send(request, response, found)
+            with closing(found):
+                await self._send(request, response, found)
         return response
 
     async def _send(self, request: web.BaseRequest, response: web.StreamResponse, found: Answer) -> None:

@@ -1,0 +1,24 @@
+"""An answer of the gateway while the store is collected."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from agentbus.content.gateway.answers import PIECE, answer
+from agentbus.content.gateway.asked import read_request
+from agentbus.content.gateway.blocks import PublicBlocks
+
+from .shelf import add, file, open_store
+
+
+def test_a_collection_spares_content_until_its_answer_is_closed(tmp_path: Path) -> None:
+    with closing(open_store(tmp_path)) as store:
+        root = add(store, file(*(letter * PIECE for letter in (b"a", b"b", b"c"))))
+        store.unpin(root, "default")
+        with closing(answer(PublicBlocks(store, "default"), read_request(f"/ipfs/{root}?format=car"))) as found:
+            next(found.body)
+            store.collect()
+            assert next(found.body).endswith(b"b" * PIECE)
+        store.collect()
+        assert store.get(root) is None
