@@ -119,8 +119,8 @@ class Addition:
         origin = self._state(root.cid) if self._state is not None else b""
         self.store.finish(self._tree, root.cid, root.size, origin=origin)
         self._finished = True
-        if self.terms.replicas > 1:
-            (self.store.folder / REPLICATED).touch()
+        if self.terms.replicas > 1 and not (marker := self.store.folder / REPLICATED).exists():
+            marker.touch()
         return root.cid
 
 
