@@ -20,10 +20,10 @@ def verify(arguments: Namespace) -> int:
     with opened(quiet=True) as store:
         with Progress("checking") as progress:
             found = store.verify(repair=arguments.repair, progress=progress)
-        damaged = _names(found.damaged)
+        left = damaged = _names(found.damaged)
         if arguments.repair and damaged:
             _fetch_again(arguments)
-        left = _names([tree for tree in store.trees() if tree.complete and store.is_damaged(tree)])
+            left = _names(store.damaged())
         warnings = store.warnings()
     repaired = {cid: name for cid, name in damaged.items() if cid not in left}
     recovered = _names(found.recovered)

@@ -26,7 +26,7 @@ def ls(arguments: Namespace) -> int:
     """Shows what the store has."""
     with opened() as store:
         trees = [tree for tree in store.trees(realm=arguments.realm) if tree.root is not None]
-        damaged = {tree.id for tree in trees if store.is_damaged(tree)}
+        damaged = {tree.id for tree in store.damaged()}
         usage = store.usage()
     if arguments.json:
         for tree in trees:

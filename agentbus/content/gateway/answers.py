@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
+from typing import cast
 from urllib.parse import quote
 
 from ..car import frame, write_header
@@ -41,7 +42,7 @@ class Answer:
         """Releases what an unfinished body holds."""
         if isinstance(self.body, Generator):
             with suppress(ValueError):  # a thread is still taking a piece, and drops the last reference afterwards
-                self.body.close()
+                cast("Generator[bytes]", self.body).close()
 
 
 def answer(blocks: PublicBlocks, asked: Asked) -> Answer:
