@@ -120,12 +120,14 @@ def test_chain_of_a_message_is_drawn_as_a_tree(folders: Path, capsys: pytest.Cap
     (question, *_) = objects(capsys, folders / "office")
     lines = shown(capsys, folders / "office", "--about", question["id"])
     column = lines[0].index("MESSAGE")
-    assert [line[column:] for line in lines[1:]] == [
+    drawn = [line[column:] for line in lines[1:]]
+    drawn[2:6] = sorted(drawn[2:6])  # the two tools are called concurrently
+    assert drawn == [
         'desk asks assistant: "boats", session "anna" <--',
         "├─ assistant asks its model",
+        "├─ assistant calls borrow, arguments (secret), result (secret)",
         '├─ assistant calls lookup, arguments {"query": "boats"}, result two books on boats',
         "├─ assistant to library: CallTool (34 bytes, not kept)",
-        "├─ assistant calls borrow, arguments (secret), result (secret)",
         "├─ assistant to library: CallTool (53 bytes, not kept)",
         "├─ assistant asks its model, tokens 120 + 5",
         r'└─ assistant answers desk: "two\nbooks\" <--\n\u001b[31mred", tool "lookup, borrow", tokens 125',

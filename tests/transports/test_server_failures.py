@@ -107,7 +107,7 @@ async def test_a_folder_that_lets_others_in_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "server" / "default"
     folder.mkdir(parents=True)
     folder.chmod(0o750)
-    with pytest.raises(ServerFailed, match=r"lets other users in .*run `chmod 700 '.*/server/default'`"):
+    with pytest.raises(ServerFailed, match=r"lets other users in .*run `chmod 700 .*/server/default`"):
         await acquire(home=tmp_path)
     folder.chmod(0o700)
     async with await acquire(home=tmp_path):

@@ -55,7 +55,7 @@ async def test_sessions_are_listed_shown_and_deleted(server: NatsServer) -> None
         listed = await command("ls")
         head, row = listed.out.splitlines()
         assert head.split() == ["AGENT", "SESSION", "BYTES", "USED"]
-        assert row.startswith("clerk  anna\\x1b[2J [red] fox 🦊  ")
+        assert row.startswith("clerk  $'anna\\x1b[2J [red]\\nfox 🦊'  ")
         (told,) = (await command("ls", "clerk", "--json")).objects
         assert (told["agent"], told["session"]) == ("clerk", NAME)
         assert (await command("ls", "other", "--json")).objects == []

@@ -281,8 +281,8 @@ def test_files_that_are_not_there_are_told(tmp_path: Path, capsys: pytest.Captur
 def test_a_missing_extra_is_told(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "agentbus.cli.approving", raising=False)
     monkeypatch.setitem(sys.modules, "agentbus.security", None)  # type: ignore[arg-type]
-    with pytest.raises(ModuleNotFoundError):  # nobody's extra
-        main(["approve", "ls"])
+    assert main(["approve", "ls"]) == 1
+    assert "ModuleNotFoundError" in capsys.readouterr().err  # no extra provides this module
     missing = ModuleNotFoundError("no nacl", name="nacl")
 
     def find(name: str, *_: object) -> None:
