@@ -30,7 +30,7 @@ KeyOf = Callable[["Inbound", int], Hashable | None]
 
 BATCH_S = 1.0
 """Seconds after which a node gives a lock back although it has more requests, so that other nodes get a turn."""
-CHECK_S = 0.25
+CHECK_S = 0.5
 """Seconds between two checks that the lock of a running handler is still held."""
 CONTENDED = 256
 """The number of locks that a behavior holds or waits for, in addition to its `concurrency`."""
@@ -97,6 +97,8 @@ class NodeKeys:
         """A future for the end of the handler's functions of `Context.work`; None if none runs. If a handler returns
         normally, functions that a background task of it still awaits do not count."""
         running = self._workplaces.running(self._worker.host.name)
+        if not running:
+            return None
         ends = [call.ended for call in running if call.owner == request and (failed or call.abandoned)]
         return asyncio.gather(*ends) if ends else None  # pyright: ignore[reportReturnType]
 

@@ -7,6 +7,7 @@ computation pays only while others want their turn.
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 from math import isclose
@@ -32,11 +33,21 @@ class ShortTurns:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         with self._lock:
+            if not self._users:  # the process was forked within the block
+                return
             self._users -= 1
             ours = isclose(sys.getswitchinterval(), min(self._before_s, TURN_S), rel_tol=0.01)
             if self._users == 0 and ours:  # else the program has set others meanwhile
                 sys.setswitchinterval(self._before_s)
 
+    def after_fork(self) -> None:
+        """In a forked child, forgets the parent's threads, one of which may have held the lock."""
+        self._lock = threading.Lock()
+        if self._users:
+            self._users = 1
+            self.__exit__(None, None, None)
+
 
 SHORT_TURNS = ShortTurns()
 """Of this process."""
+os.register_at_fork(after_in_child=SHORT_TURNS.after_fork)

@@ -2,7 +2,9 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from enum import StrEnum
+from itertools import count
 from uuid import UUID
 
 import pytest
@@ -10,7 +12,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Busy, DeadlineExceeded, HandlerFailed, Node, Supervision, on_start, rpc
-from agentbus.errors import DefinitionError, StorageFailed, Unauthorized
+from agentbus.errors import DefinitionError, StorageFailed, StorageFull, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.storage.leases._locks import _canonical
 from agentbus.testing import Simulation
@@ -196,6 +198,23 @@ def test_an_agent_that_is_restarting_does_not_keep_the_lock():
         await sim.until(lambda: second.agent_statistics("bank").behaviors["book"].handled, timeout_s=2.0)
         failed, waited, *_ = await asyncio.gather(*calls, return_exceptions=True)
         assert (type(failed), waited.value) == (HandlerFailed, "a")
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_a_full_bucket_refuses_requests_until_it_has_room_again():
+    async def scenario(sim):
+        node = await sim.node("a", agents=[bank(sleep)])
+        place = {"transport": node.transport, "name": "checkpoints", "realm": node.subjects.realm}
+        bucket = await Bucket.open(**place, max_bytes=1000, shrink=True)
+        with suppress(StorageFull):
+            for number in count():
+                await bucket.put(f"other.{number}", b"")
+        with pytest.raises(Busy, match="lock of its key is not available"):
+            await ask(node, "ann")
+        assert sim.now() < 1.0
+        await Bucket.open(**place, max_bytes=1 << 20)
+        assert (await ask(node, "ann")).value == "a"
 
     Simulation(seed=1).run(scenario)
 

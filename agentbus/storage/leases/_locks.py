@@ -32,11 +32,13 @@ if TYPE_CHECKING:
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys below their own name."""
 BUCKET_BYTES = default(256 << 20)
-CONFIG = LeaseConfig(renew_s=0.5, poll_s=0.1, stale_s=12.0, ttl_s=13.0)
+CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.1, stale_s=12.0, ttl_s=13.0)
 MARGIN_S = 1.0
 """Seconds by which a holder gives up before another node can find its lease stale."""
 FIRST_POLL_S = 0.004
 """The first pause of a node that waits for a lock. The pauses double up to `CONFIG.poll_s`."""
+AT_ONCE = 32
+"""The number of locks that a node tries for the first time at once. A burst of keys must not delay the renewals."""
 UNAVAILABLE_S = 15.0
 """Seconds after which waiting requests are refused if the bucket does not answer. An election takes up to 10."""
 RELEASED_S = 2.0
@@ -111,12 +113,18 @@ class RealmLocks:
             await leases.abandon()
 
     async def _acquire(self, lease: Lease, store: _ExpiringStore, wanted: Callable[[], bool]) -> None:
+        async with self._holders.trying:
+            if not wanted():
+                return
+            lease.want()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CONFIG.ask_s):
+                    await store.tried.wait()
         pause_s = FIRST_POLL_S
         while wanted() and lease.token is None:
             if self._bus.closed:
                 raise Closed("the node has stopped")
             store.check()
-            lease.want()
             with suppress(DeadlineExceeded):
                 await lease.held(timeout_s=pause_s)
             if pause_s < CONFIG.poll_s:  # most handlers are quick, so the first polls come early
@@ -134,6 +142,7 @@ class _Holders:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._numbers = count(1)
+        self.trying = asyncio.Semaphore(AT_ONCE)
         self.tasks: set[asyncio.Task[object]] = set()
 
     def new(self) -> Holder:
@@ -150,19 +159,26 @@ class _Holders:
 
 class _ExpiringStore:
     """The store of one lease. It releases the lease with an empty value that expires, because a deletion would stay in
-    the bucket for every key that was ever used."""
+    the bucket for every key that was ever used.
+
+    Attributes:
+        tried: is set when another holder was seen, or a write has ended.
+    """
 
     def __init__(self, bucket: Bucket) -> None:
         self._bucket = bucket
         self._time = asyncio.get_running_loop().time
         self._free = 0  # the revision of the empty value
-        self._working_s = self._time()  # when another holder was last seen, which shows that the bucket works
+        self._working_s: float | None = None  # when another holder was last seen, which shows that the bucket works
+        self.tried = asyncio.Event()
         self._error: AgentBusError | None = None
 
     def check(self) -> None:
         """Raises `StorageFailed` if the lease cannot be acquired because of the bucket."""
         if isinstance(self._error, StorageFull):
             raise self._error
+        if self._working_s is None:
+            self._working_s = self._time()
         if self._time() - self._working_s > UNAVAILABLE_S:
             cause = f": {self._error}" if self._error else ""
             raise StorageFailed(f"the bucket {BUCKET!r} has not worked for {UNAVAILABLE_S:g} s{cause}")
@@ -173,6 +189,7 @@ class _ExpiringStore:
         if entry is None or self._free:
             return None
         self._working_s = self._time()
+        self.tried.set()
         return entry
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
@@ -183,6 +200,8 @@ class _ExpiringStore:
         except AgentBusError as error:
             self._error = error
             raise
+        finally:
+            self.tried.set()
 
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
         return await self._bucket.update(key, value, revision, ttl_s=ttl_s)
@@ -210,6 +229,6 @@ def _canonical(key: object) -> str:
             return f"({','.join(map(_canonical, cast('tuple[object, ...]', key)))})"
         case _:
             raise TypeError(
-                f'with key_scope="realm", a key cannot have the type {type(key).__name__}. Return a string, bytes, a number, '
-                "a UUID, or a tuple of these from key=."
+                f'with key_scope="realm", a key cannot have the type {type(key).__name__}. Return a string, bytes, '
+                "a number, a UUID, or a tuple of these from key=."
             )
