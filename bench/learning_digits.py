@@ -120,6 +120,7 @@ def alone(home: str) -> dict[str, str]:
         "PYTHONPATH": str(ROOT),
         "HOME": home,
         "FLWR_TELEMETRY_ENABLED": "0",
+        "FLWR_DISABLE_UPDATE_CHECK": "1",
         "RAY_USAGE_STATS_ENABLED": "0",
         "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # Ray takes the loopback address, and does not look for another one
     }
