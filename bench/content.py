@@ -5,6 +5,7 @@ Each node is a process with a store of its own; all are on one nats-server.
 * ``rate``: one blob between two nodes, beside raw nats-py that asks for eight chunks at once;
 * ``many``: ten nodes that fetch a blob at once, and one after the other; also where the holder's link is slow;
 * ``slow``: a node behind a link of 1 MB/s, and whether `Membership` suspects anybody;
+* ``footer``: the bytes that the broker carries when a node reads the footer of a remote Parquet file;
 * ``kills``: the holder, the receiver or the broker is killed at some point; then a second attempt.
 
 ``--quick`` takes small blobs and one round.
@@ -80,8 +81,9 @@ class Ground:
 
 
 @asynccontextmanager
-async def slow_link(url: str, rate: float) -> AsyncGenerator[str]:
-    """A way to the server that carries `rate` bytes a second in each direction; yields its URL."""
+async def slow_link(url: str, rate: float, count: Callable[[int], None] = lambda _: None) -> AsyncGenerator[str]:
+    """A way to the server that carries `rate` bytes a second in each direction; yields its URL. `count` is called
+    with the size of all that it carries."""
     port = int(url.rsplit(":", 1)[1])
     tasks: set[asyncio.Task[None]] = set()
 
@@ -91,6 +93,7 @@ async def slow_link(url: str, rate: float) -> AsyncGenerator[str]:
             while data := await reader.read(SLICE):
                 free_s = max(free_s, monotonic() - LATE_S) + len(data) / rate
                 await asyncio.sleep(free_s - monotonic())
+                count(len(data))
                 writer.write(data)
                 await writer.drain()
         writer.close()
@@ -216,6 +219,30 @@ async def slow(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
     yield "nodes that were suspected meanwhile", str(suspicions), "0"
 
 
+async def footer(ground: Ground, quick: bool, rounds: int) -> AsyncIterator[Row]:
+    """A file with the layout of Parquet, whose footer spans two blocks."""
+    size, length = (16 if quick else 1024) * MIB, 200_000
+    file, carried = ground.file(size), list[int]()
+    await asyncio.to_thread(_frame_as_parquet, file, length)
+    async with nats_server() as url, side("hold", url=url, folder=ground.fresh("store"), file=file) as holder:
+        root = (await holder.expect("ready"))["root"]
+        async with (
+            slow_link(url, float("inf"), carried.append) as way,
+            side("footer", url=way, folder=ground.fresh("store"), root=root) as reader,
+        ):
+            assert (await reader.expect("done"))["footer"] == length
+        await once(holder)
+    os.unlink(file)
+    yield f"traffic for the footer of a remote file of {size // MIB} MiB", f"{sum(carried) / MIB:.2f} MiB", "<= 4 MiB"
+
+
+def _frame_as_parquet(file: str, footer_length: int) -> None:
+    with Path(file).open("r+b") as out:
+        out.write(b"PAR1")
+        out.seek(0, os.SEEK_END)
+        out.write(Random(0).randbytes(footer_length // 2) + footer_length.to_bytes(4, "little") + b"PAR1")
+
+
 class Broker:
     """A nats-server that can be killed."""
 
@@ -310,7 +337,13 @@ async def killed(
     return outcome, second
 
 
-PARTS: dict[str, Callable[..., AsyncIterator[Row]]] = {"rate": rate, "many": many, "slow": slow, "kills": kills}
+PARTS: dict[str, Callable[..., AsyncIterator[Row]]] = {
+    "rate": rate,
+    "many": many,
+    "slow": slow,
+    "footer": footer,
+    "kills": kills,
+}
 
 
 async def run(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from asyncio import TimerHandle
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ..errors import Closed
 from ..messaging.bus import Bus
 from ..messaging.inbound import Inbound
 from ..messaging.port import Port
@@ -41,6 +43,7 @@ class Door:
         self._bus = bus
         self._port = port
         self._folder = folder
+        self._process = os.getpid()
         self._station: Station | None = None
         heard = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
         self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in heard]
@@ -60,7 +63,9 @@ class Door:
         return Content(self.station(), port)
 
     def station(self) -> Station:
-        """The node's store and exchange, made at the first call."""
+        """The node's store and exchange, made at the first call. Raises `Closed` in a forked process."""
+        if os.getpid() != self._process:
+            raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
             from .station import Station
 

@@ -25,6 +25,7 @@ def _forked() -> None:
     verbs = [name for name in dir(Speaker) if not name.startswith("_")]
     for node in nodes:
         vars(node).update(dict.fromkeys(verbs, refuse))
+    nodes.clear()
 
 
 if hasattr(os, "register_at_fork"):

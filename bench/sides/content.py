@@ -78,6 +78,16 @@ async def fetch(channel: Channel, *, url: str, folder: str, root: str, mark: int
     return {"took_s": took, "cpu_s": cpu, "suspicions": suspicions.count, "error": error, "began_with": began_with}
 
 
+async def footer(channel: Channel, *, url: str, folder: str, root: str) -> dict[str, Any]:
+    """Reads a file as a Parquet reader does: the magic bytes at both ends, and then the footer."""
+    async with Node(url, content=folder) as node, node.content.open(root) as file:
+        assert await file.read(4) == b"PAR1"
+        await file.seek(-8, os.SEEK_END)
+        length = int.from_bytes(await file.read(4), "little")
+        await file.seek(-8 - length, os.SEEK_END)
+        return {"footer": len(await file.read(length))}
+
+
 async def raw_hold(channel: Channel, *, url: str, subject: str, file: str) -> dict[str, Any]:
     """Answers requests for chunks of a file."""
     client = await nats.connect(url)

@@ -83,6 +83,17 @@ async def test_members_read_what_others_can_only_keep(tmp_path: Path) -> None:
         assert not (tmp_path / "file").exists()
 
 
+async def test_members_seek_in_an_encrypted_file(tmp_path: Path) -> None:
+    edge = (1 << 20) - 48
+    async with company(tmp_path, "anna", "bert") as group:
+        cid = await group.put("anna")
+        for starts in ([len(DATA) - 9, 0, edge - 1, edge, 2 * edge + 31, len(DATA), len(DATA) + (5 << 20), 7], [3]):
+            async with group.nodes["bert"].content.open(cid) as file:
+                for start in starts:
+                    await file.seek(start)
+                    assert await file.read(100) == DATA[start : start + 100]
+
+
 async def test_a_copy_that_its_holder_cannot_read_is_as_good(tmp_path: Path) -> None:
     async with company(tmp_path, "anna", "bert") as they:
         cid = await they.put("anna")

@@ -7,9 +7,12 @@ from random import Random
 import pytest
 
 from agentbus import Node
+from agentbus.content._access import wider_access
 from agentbus.content.cid import Cid
 from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound
+from tests.content.store.blocks import LIMIT, REALM, block
 
 DATA = Random(1).randbytes(3_000_000)
 
@@ -42,3 +45,32 @@ async def test_remove_keeps_a_folder_whole_and_names_it(tmp_path, caplog):
             assert await reader.read() == DATA
         with pytest.raises(ContentNotFound, match=f"only as a part of {folder}"):
             await node.content.remove(file)
+
+
+async def test_put_without_public_warns_that_content_is_still_public(tmp_path, caplog):
+    async with Node("memory://remove", content=tmp_path) as node:
+        cid = await node.content.put(b"customers", public=True)
+        assert not caplog.text
+        await node.content.put(b"customers")
+        assert "everybody (it is public)" in caplog.text
+        assert f"agentbus content rm {cid}" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "named"),
+    [
+        (("anna", "bert"), ("anna",), "read by bert."),
+        ((), ("anna",), f"read by all members of realm {REALM}."),
+        (("anna",), ("anna", "bert"), None),
+        (("anna",), (), None),
+    ],
+)
+def test_adding_with_fewer_readers_names_the_others(tmp_path, before, after, named):
+    store, (root, data) = BlockStore(tmp_path, limit=LIMIT), block(1)
+    for readers in (before, after):
+        tree = store.begin(Tree(realm=REALM, readers=readers, pinned=True))
+        store.write(tree, root, data)
+        store.finish(tree, root, len(data))
+    warning = wider_access(store, root, Tree(realm=REALM, readers=after))
+    assert warning is None if named is None else named in warning
+    store.close()

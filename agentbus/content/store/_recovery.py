@@ -68,6 +68,11 @@ class Recovery:
         recovered = [self._adopt(root) for root in self._roots(staging)]
         with self._index.changing(counted=True) as db:
             db.execute(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", (staging,))
+            db.execute(  # copies that were collected after the backup; what is left of them was recovered
+                f"UPDATE trees SET state = {DROPPED} WHERE pinned = 0 AND id IN (SELECT tree FROM lost)"
+                " AND id < (SELECT value FROM meta WHERE name = ?)",
+                (STALE,),
+            )
             db.execute("DELETE FROM meta WHERE name = ?", (STALE,))
         sweep(self._index)
         return recovered

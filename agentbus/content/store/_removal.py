@@ -31,8 +31,11 @@ class Removal:
     containers: tuple[Tree, ...]
 
 
-def withdraw(index: Index, root: Cid) -> Removal:
+def withdraw(index: Index, root: Cid, abandoned: set[int]) -> Removal:
     """Drop the trees of a root. The caller sweeps their blocks.
+
+    Args:
+        abandoned: unfinished trees without a writer. Those that hold the root are dropped, because they serve it, too.
 
     Raises:
         ContentNotFound: the store has no tree with this root.
@@ -41,11 +44,8 @@ def withdraw(index: Index, root: Cid) -> Removal:
         removed = _select(db, f"root = ? AND +state <> {DROPPED}", root.to_bytes())
         db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", [(tree.id,) for tree in removed])
         if removed:
-            # Unfinished downloads serve their blocks too, and nobody has asked to keep them.
-            db.execute(
-                f"UPDATE trees SET state = {DROPPED} WHERE id IN ({HOLDERS}) AND +state <> {COMPLETE} AND +pinned = 0",
-                (root.digest,),
-            )
+            left = [(tree,) for (tree,) in db.execute(HOLDERS, (root.digest,)).fetchall() if tree in abandoned]
+            db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ? AND +state <> {COMPLETE}", left)
         db.executemany("INSERT OR IGNORE INTO meta VALUES (?, 1)", [(_mark(t),) for t in removed if t.replicas > 1])
         containers = _select(db, f"id IN ({HOLDERS}) AND +state = {COMPLETE}", root.digest)
     if removed:

@@ -211,7 +211,7 @@ class BlockStore:
 
     def _withdraw(self, root: Cid) -> Removal:
         self.commit()
-        return withdraw(self._index, root)
+        return withdraw(self._index, root, self._leases.current().abandoned)
 
     def withdrawn(self) -> Iterator[Tree]:
         """The root, readers and group of replicated content that was removed. No replicas of it are accepted."""

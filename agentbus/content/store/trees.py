@@ -148,7 +148,7 @@ def complete(db: Connection, tree: Tree, now_us: int) -> bool:
     replaced = bool(others)
     if tree.pinned and "/" not in tree.realm:  # added again by the user, and not a replica
         query = f"UPDATE trees SET state = {DROPPED} WHERE root = ? AND realm = '{RECOVERED}'"
-        replaced |= db.execute(query, (tree.root.to_bytes(),)).rowcount > 0
+        replaced |= db.execute(query, (same[0],)).rowcount > 0
     save(db, tree, now_us)
     return replaced
 

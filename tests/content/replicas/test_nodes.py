@@ -224,3 +224,19 @@ def test_copies_that_the_user_of_their_store_unpins_go_elsewhere(tmp_path: Path)
         assert unwilling not in world.keepers(cid)
 
     Simulation(9).run(scenario)
+
+
+@pytest.mark.parametrize("by_owner", [False, True])
+def test_copies_do_not_return_to_a_store_that_has_removed_them(tmp_path: Path, *, by_owner: bool) -> None:
+    async def scenario(sim: Simulation) -> None:
+        world = World(sim, tmp_path)
+        await world.start("a", "b")
+        cid = await world.nodes["a"].content.put(b"weights", replicas=2, wait_s=60)
+        name = "a" if by_owner else "b"
+        await world.nodes[name].content.remove(cid)
+        for _ in range(30):
+            await sim.sleep(30)
+            assert list(world.store(name).trees()) == []
+        assert world.keepers(cid) == (set() if by_owner else {"a"})
+
+    Simulation(10).run(scenario)
