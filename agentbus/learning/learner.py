@@ -66,12 +66,11 @@ class Learner(Agent):
     @rpc(LearnersQuery, LearnerHere)
     async def answer_roll_call(self, query: LearnersQuery, ctx: Context) -> LearnerHere:
         """Says to which federation this learner belongs."""
-        evaluates = type(self).evaluate is not Learner.evaluate
         return LearnerHere(
             federation=self.federation,
             node=ctx.node,
             epoch=ctx.epoch,
-            evaluates=evaluates,
+            evaluates=self._can_evaluate(),
             works=ctx.working > 0 or self._desk().fetches,
             knows_layouts=True,
             has_model=type(self).local_weights is not Learner.local_weights,
@@ -83,6 +82,9 @@ class Learner(Agent):
         if request.federation != self.federation:
             raise Refused(f"{ctx.me!r} learns in the federation {self.federation!r}, not in {request.federation!r}")
         return await self._desk().answer(request, ctx)
+
+    def _can_evaluate(self) -> bool:
+        return type(self).evaluate is not Learner.evaluate
 
     def _desk(self) -> Desk:
         state = vars(self)

@@ -5,6 +5,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning import Evaluation, Federation, homomorphic, masks
+from agentbus.learning.adapters import TorchLearner
 
 from .toys import Adds, Judges, numbers, simulate
 
@@ -99,9 +100,10 @@ def test_evaluate_has_its_own_plan_or_the_last_one():
     assert simulate({"a": Echoes(1)}, work) == ({"batch": 8}, {"batch": 64})
 
 
-def test_evaluate_without_an_evaluating_learner_is_an_error():
+@pytest.mark.parametrize("learner", [Adds(1), TorchLearner(None, print, samples=1, federation="toys")])
+def test_evaluate_without_an_evaluating_learner_is_an_error(learner):
     async def work(_, node):
         with pytest.raises(ConfigurationError, match="can evaluate"):
             await Federation(node, START, name="toys").evaluate()
 
-    simulate({"a": Adds(1)}, work)
+    simulate({"a": learner}, work)

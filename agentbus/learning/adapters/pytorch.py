@@ -64,6 +64,9 @@ class TorchLearner(Learner):
         metrics = self._evaluate(self.model, plan)
         return {} if metrics is None else metrics
 
+    def _can_evaluate(self) -> bool:
+        return self._evaluate is not None or type(self).evaluate is not TorchLearner.evaluate
+
     def _result(self, given: Weights) -> list[Array]:
         """Read the module. A frozen array that the module has only rounded, to bfloat16 say, is returned as given."""
         found = read(self.model)
