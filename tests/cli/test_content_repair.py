@@ -45,6 +45,8 @@ async def test_verify_finds_damage_and_repairs_it_from_another_store(
     found = await shell.run("verify")
     assert (found.status, found.out.split()[:3]) == (1, ["damaged", cid, "big"])
     assert "verify --repair" in found.err
+    alone = await shell.run("verify", "--repair", "--url", "memory://alone", "--realm", realm)
+    assert (alone.status, "Add the original again" in alone.err) == (1, True)
     assert "damaged" in await shell.told("ls")
     async with Node(server.url, realm=realm, content=tmp_path / "other") as other:
         await other.content.put(shell.folder / "big")

@@ -17,7 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.hashing import address
+from agentbus.content._links import Selection
+from agentbus.content.hashing import add_path
 
 FOLDER = Path(__file__).parents[2] / "build" / "clients" / "addresses"
 """Ignored by git: node packages, and the program."""
@@ -84,7 +85,7 @@ def compare(root: Path, *, hidden: bool = False) -> None:
     """The addresses of all that is right below `root`, and the sizes that links to them would have."""
     words = ["node", "addresses.mjs", str(root), "hidden" if hidden else ""]
     theirs = json.loads(subprocess.run(words, cwd=FOLDER, check=True, capture_output=True, timeout=900).stdout)
-    links = {path.name: address(path, hidden=hidden) for path in root.iterdir()}
+    links = {path.name: add_path(path, selection=Selection(hidden=hidden, links="keep")) for path in root.iterdir()}
     assert {name: [str(link.cid), link.size] for name, link in links.items()} == theirs
 
 

@@ -11,9 +11,12 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
+from tests.cli.conftest import realm, server
 from tests.cli.test_content import Shell
 from tests.content.trees import Symlink, make
 from tests.nats_server import NatsServer
+
+__all__ = ["realm", "server"]
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 
