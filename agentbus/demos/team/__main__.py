@@ -7,7 +7,6 @@ Ctrl-C, 143 after SIGTERM.
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import sys
 import tempfile
@@ -34,23 +33,21 @@ def run(options: Namespace) -> int:
     from agentbus import AgentBusError
     from agentbus.demos.interruptible import interruptible
     from agentbus.demos.selfhealing.crew import MemberFailed
+    from agentbus.observability._terminal import json_text
     from agentbus.observability.logs import configure
 
     from .performance import WORKERS, perform
     from .person import Person
-    from .screen import Picture, show_result
+    from .screen import Picture, Transcript, show_result
     from .story import Story
 
     configure("error")
     console = Console(width=None if sys.stdout.isatty() else 100)
     live = console.is_terminal and not options.json
-
-    def tell(line: str) -> None:
-        if not live and not options.json:
-            console.print(line, highlight=False, markup=False, soft_wrap=True)
-
+    transcript = Transcript(sys.stdout)
+    tell, say = (str, str) if live or options.json else (transcript.tell, transcript.say)
     person = Person(tell)
-    story = Story(tuple(WORKERS), tell, person.answer)
+    story = Story(tuple(WORKERS), tell, person.answer, say)
     folder = Path(tempfile.mkdtemp(prefix="agentbus-team-")).resolve()
 
     async def work() -> None:
@@ -77,7 +74,7 @@ def run(options: Namespace) -> int:
         return status
     elapsed_s = time.monotonic() - began_s
     if options.json:
-        print(json.dumps({**story.as_json(), "elapsed_s": round(elapsed_s, 3)}))
+        print(json_text({**story.as_json(), "elapsed_s": round(elapsed_s, 3)}, ensure_ascii=True))
     else:
         show_result(console, story, elapsed_s)
     return 0 if story.ok else FAILED

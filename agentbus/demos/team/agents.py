@@ -2,25 +2,37 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Literal, Protocol, TypeAlias
+
+from pydantic import BaseModel, Field
 
 from agentbus import Agent, AgentBusError, Context, Message, cooperative, lowest_bid, rpc
 from agentbus.bidding.deals import Deal
-from agentbus.conversations import Ask, Model, Part, tool
+from agentbus.conversations import Ask, Model, Part, Session, tool
+from agentbus.errors import AnswerCutOff
 
 Skill: TypeAlias = Literal["research", "order", "write"]
 
-PLAN = (
-    "You lead a team. Split the task into three subtasks that can be done at the same time: one to research, one to"
-    " order something, one to write. Hand them all out at once, by three calls of hand_out. When you have the results,"
-    " say in one sentence what is ready."
-)
+PLAN = "You lead a team of three. One member does research, one orders something, and one writes. Be brief."
+ANNOUNCE = "Say in one sentence how the team will do this task:"
+SPLIT = "Give each member one subtask. They work at the same time, and each sees only its own subtask."
+REPORT = "Say in one sentence what is ready. These are the results:"
 WORK = "You are a member of a team. Do your subtask, with your tools where they help. Answer in at most 50 words."
 ATTEMPTS = 5
 """How often the planner asks for an answer to a subtask."""
 FREE_CENTS = 10_000
 """Orders up to this price need no approval."""
+
+
+class Plan(BaseModel):
+    """One subtask for each skill."""
+
+    research: str = Field(min_length=1, max_length=300, description="what to find out")
+    order: str = Field(min_length=1, max_length=300, description="what to order")
+    write: str = Field(min_length=1, max_length=300, description="what to write")
 
 
 class Subtask(Message, package="team"):
@@ -70,8 +82,29 @@ class Planner(Agent):
     async def plan(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         """Has a task done."""
         async with ctx.session(ask.session) as session:
-            async for part in self._model.talk(session, ask.text, tools=[self.hand_out], instructions=PLAN):
+            async for part in self._remark(session, f"{ANNOUNCE} {ask.text}"):
                 yield part
+            plan = await self._model.ask(session, SPLIT, output=Plan, instructions=PLAN)
+            results = await asyncio.gather(
+                self._result("research", plan.research, ctx),
+                self._result("order", plan.order, ctx),
+                self._result("write", plan.write, ctx),
+            )
+            async for part in self._remark(session, "\n".join([REPORT, *results])):
+                yield part
+
+    async def _remark(self, session: Session, text: str) -> AsyncIterator[Part]:
+        """Streams one line for the user. The work goes on even if the model finds no end."""
+        with suppress(AnswerCutOff):
+            async for part in self._model.talk(session, text, instructions=PLAN):
+                yield part
+        yield Part(text="\n")
+
+    async def _result(self, skill: Skill, text: str, ctx: Context) -> str:
+        try:
+            return f"{skill}: {await self.hand_out(skill, text, ctx)}"
+        except AgentBusError as error:
+            return f"{skill}: nobody could do this ({error})"
 
     @tool(timeout_s=300)
     async def hand_out(self, skill: Skill, text: str, ctx: Context) -> str:

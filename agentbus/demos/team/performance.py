@@ -89,9 +89,7 @@ async def _work(story: Story, node: Node, ready: asyncio.Event) -> None:
     await ready.wait()
     async with node.stream(Ask(text=TASK), Part, to="planner") as answer:
         async for part in answer:
-            story.planned += part.text
-            story.tokens += part.tokens
-    story.tell(f"planner: {story.planned}")
+            story.planner_says(part)
 
 
 @asynccontextmanager
@@ -100,7 +98,7 @@ async def _model_server(pace: float) -> AsyncGenerator[str | None]:
     if os.environ.get("OPENAI_BASE_URL"):
         yield None
     else:
-        async with ScriptedServer(script, pause_s=1 / pace) as server:
+        async with ScriptedServer(script, pause_s=1 / pace, strict=True) as server:
             yield server.url
 
 

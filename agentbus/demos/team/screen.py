@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import time
+from typing import IO
 
 from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
+
+from agentbus.observability._terminal import printable_lines
 
 from .person import Person
 from .script import TASK
@@ -18,7 +21,9 @@ SIDE_BY_SIDE = 3
 """Subtasks that are shown, the newest."""
 ASKED = 4
 """Lines of a subtask's own text."""
-OTHER_LINES = 10
+SAID = 3
+"""Lines of the planner's words that are shown, the newest."""
+OTHER_LINES = 13
 """Of the picture, beside the subtasks and their answers."""
 
 
@@ -42,16 +47,18 @@ class Picture:
             yield self._lanes(console, options.max_width)
             yield Text()
         if story.planned:
-            yield Text.assemble(("planner  ", "bold cyan"), story.planned)
-        else:
-            states = (
-                ((f"{name} {member.state}", STATES[member.state]), "   ") for name, member in story.members.items()
-            )
-            yield Text.assemble("workers  ", *(piece for state in states for piece in state))
+            lines = _text(story.planned.strip()).wrap(console, max(1, options.max_width - len("planner  ")))[-SAID:]
+            yield Text.assemble(("planner  ", "bold cyan"), Text("\n         ").join(lines))
+        if story.planned.endswith("\n") and not story.lanes:
+            yield Text("         The planner is writing the plan.", "dim")
+        states = (((f"{name} {member.state}", STATES[member.state]), "   ") for name, member in story.members.items())
+        yield Text.assemble("workers  ", *(piece for state in states for piece in state))
         question = self._person.question
         if question is not None:
             left_s = max(0.0, question.until_s - time.monotonic())
-            yield Text.assemble((f"{question.text} [y/n] ", "bold yellow"), f"The demo says yes in {left_s:.0f} s.")
+            yield Text.assemble(
+                _text(f"{question.text} [y/n] ", "bold yellow"), f"The demo says yes in {left_s:.0f} s."
+            )
 
     def _lanes(self, console: Console, width: int) -> Table:
         lanes = self._story.lanes[-SIDE_BY_SIDE:]
@@ -60,18 +67,47 @@ class Picture:
         for _ in lanes:
             table.add_column(width=wide)
         table.add_row(*(Text(lane.subtask.skill.upper(), "bold") for lane in lanes))
-        asked = [Text(lane.subtask.text, "italic").wrap(console, wide)[:ASKED] for lane in lanes]
+        asked = [_text(lane.subtask.text, "italic").wrap(console, wide)[:ASKED] for lane in lanes]
         table.add_row(*map(Text("\n").join, asked))
         height = console.height - OTHER_LINES - max(map(len, asked))
         table.add_row(*(_tail(console, lane, wide, max(3, height)) for lane in lanes))
         return table
 
 
+class Transcript:
+    """Plain lines for a pipe or a file. The planner's words are written as they arrive."""
+
+    def __init__(self, file: IO[str]) -> None:
+        self._file = file
+        self._in_line = False
+
+    def tell(self, line: str) -> None:
+        """Writes one event on a line of its own."""
+        self._write(f"\n{line}\n" if self._in_line else f"{line}\n")
+
+    def say(self, words: str) -> None:
+        """Continues the planner's line, or begins one."""
+        if self._in_line and words:
+            self._write(words)
+        elif words.strip():
+            self._write(f"planner: {words.lstrip()}")
+
+    def _write(self, text: str) -> None:
+        self._in_line = not text.endswith("\n")
+        self._file.write(printable_lines(text))
+        self._file.flush()
+
+
+def _text(words: str, style: str = "") -> Text:
+    """Text that a model may have written."""
+    return Text(printable_lines(words), style)
+
+
 def _tail(console: Console, lane: Lane, width: int, height: int) -> Text:
     """The last lines of an answer."""
     lines: list[Text] = []
     for entry in lane.entries:
-        lines += Text(entry.text, STYLES[entry.kind]).wrap(console, width)
+        lines += _text(entry.text, STYLES[entry.kind]).wrap(console, width)
     return Text("\n").join(lines[-height:])
 
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
+
+from .agents import ANNOUNCE, REPORT, SPLIT
 
 TASK = "Plan a Saturday at the sea for the twelve of us."
 
@@ -19,13 +22,14 @@ def script(messages: list[dict[str, Any]], tools: list[dict[str, Any]]) -> Itera
     """Answers as the planner's model, or as a worker's."""
     asked = next(str(message["content"]) for message in reversed(messages) if message["role"] == "user")
     result = str(messages[-1]["content"]) if messages[-1]["role"] == "tool" else ""
-    if any(tool["function"]["name"] == "hand_out" for tool in tools):
-        if any(REFUSED in str(message["content"]) for message in messages):
-            yield "The way and the invitation are ready: see you on Saturday, with sandwiches!"
-        elif result:
-            yield "The way, the lunch and the invitation are ready: see you on Saturday!"
-        else:
-            yield from ({"name": "hand_out", "arguments": {"skill": skill, "text": text}} for skill, text in _PLAN)
+    if asked.startswith(ANNOUNCE):
+        yield "We need a way there, a lunch and an invitation."
+    elif asked == SPLIT:
+        yield json.dumps(dict(_PLAN))
+    elif asked.startswith(REPORT) and REFUSED in asked:
+        yield "The way and the invitation are ready: see you on Saturday, with sandwiches!"
+    elif asked.startswith(REPORT):
+        yield "The way, the lunch and the invitation are ready: see you on Saturday!"
     elif asked == ROUTE:
         yield from _route(result)
     elif asked == LUNCH:

@@ -46,6 +46,7 @@ class Story:
         names: the workers'.
         tell: takes a line about each thing that happens.
         approve: answers the call of a worker that waits for a person, and returns what was said.
+        say: takes the planner's words as they arrive.
 
     Attributes:
         members: the workers, by name.
@@ -56,7 +57,11 @@ class Story:
     """
 
     def __init__(
-        self, names: tuple[str, ...], tell: Callable[[str], object], approve: Callable[[Context, str], Awaitable[str]]
+        self,
+        names: tuple[str, ...],
+        tell: Callable[[str], object],
+        approve: Callable[[Context, str], Awaitable[str]],
+        say: Callable[[str], object] = str,
     ) -> None:
         self.members = {name: Member() for name in names}
         self.lanes: list[Lane] = []
@@ -65,6 +70,13 @@ class Story:
         self.closed = False
         self.tell = tell
         self.approve = approve
+        self._say = say
+
+    def planner_says(self, part: Part) -> None:
+        """Notes and shows a part of the planner's answer."""
+        self.planned += part.text
+        self.tokens += part.tokens
+        self._say(part.text)
 
     def hear(self, name: str, facts: Mapping[str, Any]) -> None:
         """Notes what is told of a worker's process."""
@@ -90,7 +102,7 @@ class Story:
         """The result, for programs."""
         return {
             "ok": self.ok,
-            "planner": {"text": self.planned, "tokens": self.tokens},
+            "planner": {"text": self.planned.strip(), "tokens": self.tokens},
             "workers": [
                 {"name": name, "answered": member.answered, "broken": member.broken, "tokens": member.tokens}
                 for name, member in self.members.items()

@@ -44,14 +44,19 @@ def test_a_team_does_its_task_though_two_workers_are_killed(tmp_path: Path) -> N
 
 
 async def test_the_server_of_the_environment_is_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with ScriptedServer(script) as server:
+    async with ScriptedServer(script, strict=True) as server:
         monkeypatch.setenv("OPENAI_BASE_URL", server.url)
         monkeypatch.setenv("OPENAI_API_KEY", "a key")
         done = await asyncio.to_thread(command, CODE, "demo", "team", "--model", "big", home=tmp_path)
     assert done.returncode == 0, done.stderr
     assert {request["model"] for request in server.requests} == {"big"}
+    assert not server.refused
+    (wanted,) = (
+        request["response_format"]["json_schema"] for request in server.requests if "response_format" in request
+    )
+    assert list(wanted["schema"]["properties"]) == ["research", "order", "write"]
     lines = done.stdout.splitlines()
-    assert lines[0] == "3 workers start"
+    assert lines[:2] == ["3 workers start", "planner: We need a way there, a lunch and an invitation."]
     assert "order: nobody answers, so the demo says yes" in lines
     assert lines[-1].startswith("3 of 3 subtasks are done, after ")
 

@@ -11,10 +11,10 @@ from rich.console import Console
 from agentbus import Context, DeadlineExceeded
 from agentbus.bidding.deals import Deal, Winner
 from agentbus.conversations import Part
-from agentbus.demos.team.agents import Subtask
+from agentbus.demos.team.agents import REPORT, Subtask
 from agentbus.demos.team.person import Person
-from agentbus.demos.team.screen import Picture, show_result
-from agentbus.demos.team.script import LUNCH, TASK, script
+from agentbus.demos.team.screen import Picture, Transcript, show_result
+from agentbus.demos.team.script import LUNCH, script
 from agentbus.demos.team.story import Story
 
 NAMES = ("anna", "bert", "carla")
@@ -80,6 +80,21 @@ async def test_the_summary_says_who_took_over(story: Story) -> None:
 def test_without_an_approval_there_are_sandwiches() -> None:
     refused = {"role": "tool", "content": "order was not called: no"}
     (answer,) = script([{"role": "user", "content": LUNCH}, refused], [])
-    hand_out = {"type": "function", "function": {"name": "hand_out"}}
-    (end,) = script([{"role": "user", "content": TASK}, {"role": "tool", "content": answer}], [hand_out])
+    (end,) = script([{"role": "user", "content": f"{REPORT}\norder: {answer}"}], [])
     assert "with sandwiches" in str(end)
+
+
+def test_the_planners_words_are_shown_as_they_arrive():
+    out = io.StringIO()
+    transcript = Transcript(out)
+    story = Story(NAMES, transcript.tell, approve, transcript.say)
+    story.planner_says(Part(text="We"))
+    assert out.getvalue() == "planner: We"
+    story.planner_says(Part(text=" need\x1b[2J"))
+    picture = drawn(80, Picture(story, Person(print)))
+    assert "planner  We need" in picture
+    assert "\x1b" not in picture + out.getvalue()
+    story.hear("anna", {"word": "ended"})
+    story.planner_says(Part(text=" a plan.\n"))
+    assert out.getvalue().splitlines()[1:] == ["anna: killed", "planner: a plan."]
+    assert "The planner is writing the plan." in drawn(80, Picture(story, Person(print)))
