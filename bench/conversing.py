@@ -34,9 +34,9 @@ MOST_MS = 5.0
 
 
 async def first(quick: bool) -> AsyncIterator[Row]:
-    """The two are asked in turn, from one process. The model, its server and the asker have a process each."""
+    """All ways are asked in turn, from one process. The model, its server and the asker have a process each."""
     count = 20 if quick else QUESTIONS
-    async with nats_server() as url, ScriptedServer() as server:
+    async with nats_server() as url, ScriptedServer(strict=True) as server:
         where = {"url": url, "server": server.url}
         async with child("bench.sides.conversing:host", where) as host:
             await host.expect("ready")
@@ -44,11 +44,18 @@ async def first(quick: bool) -> AsyncIterator[Row]:
                 told = await asker.expect("done")
             host.tell()
             await host.expect("done")
-    alone, shared = (sorted(told[name]) for name in ("alone_ms", "shared_ms"))
-    added = [ours - theirs for theirs, ours in zip(told["alone_ms"], told["shared_ms"], strict=True)]
-    yield "first words by the official client alone, median", f"{median(alone):.2f} ms", ""
-    yield "first words by a shared model, median", f"{median(shared):.2f} ms", ""
-    yield "added by the shared model, median of the pairs", f"{median(added):.2f} ms", f"{MOST_MS:g} ms at most"
+    yield "first words by the official client alone, median", f"{median(told['alone_ms']):.2f} ms", ""
+    yield "first words by a shared model, median", f"{median(told['shared_ms']):.2f} ms", ""
+    yield _added("the shared model", told["shared_ms"], told["alone_ms"])
+    alone = told["alone_history_ms"]
+    yield "first words by the official client after 20 messages, median", f"{median(alone):.2f} ms", ""
+    yield _added("talk in an open session of 20 messages", told["talk_own_ms"], alone)
+    yield _added("talk in that session with a shared model", told["talk_shared_ms"], alone)
+
+
+def _added(what: str, ours_ms: Sequence[float], alone_ms: Sequence[float]) -> Row:
+    added = median(ours - alone for ours, alone in zip(ours_ms, alone_ms, strict=True))
+    return f"added by {what}, median of the pairs", f"{added:.2f} ms", f"{MOST_MS:g} ms at most"
 
 
 async def kills(quick: bool) -> AsyncIterator[Row]:

@@ -189,7 +189,7 @@ async def ground() -> AsyncGenerator[Ground]:
             made = Ground(url, Path(folder, "tools"), client)
             options: dict[str, Any] = {"url": url, "log": str(made.log), "names": []}
             async with (
-                ScriptedServer(made.script, pause_s=WORD_S) as server,
+                ScriptedServer(made.script, pause_s=WORD_S, strict=True) as server,
                 child("bench.sides.conversing:host", {"url": url, "server": server.url}, deadline_s=DEADLINE_S) as host,
                 child("bench.sides.conversing:clerks", options, deadline_s=DEADLINE_S) as heir,
             ):

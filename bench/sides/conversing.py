@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,8 @@ from ..child import Channel
 WAIT_S = 900.0
 TOOL_S = 0.15
 """Seconds that a tool works."""
+HISTORY = [Said(role, "word " * 40) for _ in range(10) for role in ("user", "assistant")]
+"""What a session holds before the question that is timed."""
 WARM = 10
 """Questions before the first that counts."""
 
@@ -79,23 +82,31 @@ async def clerks(channel: Channel, *, url: str, log: str, names: list[str]) -> d
 
 
 class Timer(Agent):
-    """Asks a server by its official client and by a shared model in turn. Tells the milliseconds to the first words."""
+    """Asks a server in each of several ways in turn, and yields the milliseconds to the first words as JSON."""
 
     def __init__(self, server: str) -> None:
         self._client = AsyncOpenAI(base_url=server, api_key="none")
+        self._models = {"own": Model("any", url=server), "shared": Model(to="model")}
 
     @rpc(Ask, Part)
     async def time(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         for number in range(WARM + int(ask.text)):
-            alone = await _first_ms(self._alone(f"question {number}"))
-            shared = await _first_ms(SharedModel(ctx, "model", "s").chat([Said("user", f"question {number}")], ()))
+            question = Said("user", f"question {number}")
+            times = {
+                "alone_ms": await _first_ms(self._alone([question])),
+                "shared_ms": await _first_ms(SharedModel(ctx, "model", "s").chat([question], ())),
+                "alone_history_ms": await _first_ms(self._alone([*HISTORY, question])),
+            }
+            for name, model in self._models.items():
+                async with ctx.session("") as session:
+                    await session.add(*HISTORY)
+                    times[f"talk_{name}_ms"] = await _first_ms(model.talk(session, question.text))
             if number >= WARM:
-                yield Part(text=f"{alone} {shared}")
+                yield Part(text=json.dumps(times))
 
-    async def _alone(self, text: str) -> AsyncGenerator[object, None]:
-        asked = self._client.chat.completions.create(
-            model="any", messages=[{"role": "user", "content": text}], stream=True
-        )
+    async def _alone(self, said: Sequence[Said]) -> AsyncGenerator[object, None]:
+        messages: Any = [{"role": each.role, "content": each.text} for each in said]
+        asked = self._client.chat.completions.create(model="any", messages=messages, stream=True)
         async with await asked as stream:
             async for chunk in stream:
                 if chunk.choices and chunk.choices[0].delta.content:
@@ -116,5 +127,5 @@ async def first_words(channel: Channel, *, url: str, server: str, count: int) ->
     """Times so many questions of each kind."""
     async with Node(url, agents=[Timer(server)]) as node:
         async with node.stream(Ask(text=str(count)), Part, to="timer") as answer:
-            pairs = [[float(each) for each in part.text.split()] async for part in answer]
-        return {"alone_ms": [alone for alone, _ in pairs], "shared_ms": [shared for _, shared in pairs]}
+            rounds = [json.loads(part.text) async for part in answer]
+        return {name: [times[name] for times in rounds] for name in rounds[0]}
