@@ -138,7 +138,9 @@ PAGES: Mapping[str, Page] = {
         "A decorator marks what a method of an `Agent` does. A mistake raises `DefinitionError` at import.",
     ),
     "messages": Page(
-        "Declared messages", ("agentbus.declared",), "A message type is a Python class, or comes from a `.proto` file."
+        "Declared messages",
+        ("agentbus.declared", "agentbus:to_dict", "agentbus:from_dict"),
+        "A message type is a Python class, or comes from a `.proto` file.",
     ),
     "jobs": Page(
         "Jobs: award rules and results",
