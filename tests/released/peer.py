@@ -141,7 +141,7 @@ async def store(url):
 
 async def reopen(url, turn, cid):
     shop = Shop()
-    async with ScriptedServer(questions_so_far) as server:
+    async with ScriptedServer(questions_so_far, strict=True) as server:
         agents = [shop, Counter(), assistant(server)]
         async with Node(url, agents=agents, content="store") as node:
             await node.content.save(cid, Path("copy"))
