@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ...agents.context import Context
-from ...content.adding import Addition, add
+from ...content.adding import Addition, add, blocks
 from ...content.cid import Cid
 from ...content.settings import content_folder
 from ...content.station import Station, leave_store, may_read, open_store
@@ -228,8 +228,7 @@ async def _fetched(ctx: Context, address: str) -> bytes:
         data = await file.read(LARGEST + 1)
     _check_size(len(data))
     root = Cid.parse(await ctx.content.fetch(address))
-    trees = await asyncio.to_thread(lambda: _station(ctx).store().holds(root, ctx.realm))
-    if data.startswith(_MAGIC) or not _sender_may_read(ctx, trees):
+    if data.startswith(_MAGIC) or not await asyncio.to_thread(_sender_may_read_all, ctx, root):
         raise Unauthorized(
             f"{ctx.sender!r} may not read the attachment {root}. Add the content with both the sender and {ctx.me!r}"
             " among its readers and without a group, or send the image as data="
@@ -237,6 +236,18 @@ async def _fetched(ctx: Context, address: str) -> bytes:
     if not data:
         raise SchemaMismatch(f"the attachment {root} is empty. Send an image")
     return data
+
+
+def _sender_may_read_all(ctx: Context, root: Cid) -> bool:
+    """Checks each block of a file, because anybody can make a file that links to the blocks of others. Blocks."""
+    store = _station(ctx).store()
+
+    def node(cid: Cid) -> bytes:
+        if (block := store.get(cid)) is None:
+            raise ContentNotFound(f"the attachment {root} was removed while it was read. Send it again")
+        return block
+
+    return all(_sender_may_read(ctx, store.holds(cid, ctx.realm)) for cid in blocks(root, node))
 
 
 def _sender_may_read(ctx: Context, trees: Sequence[Tree]) -> bool:

@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 from agentbus import Agent, Node, rpc
+from agentbus.content.adding import Addition
+from agentbus.content.store import Tree
 from agentbus.conversations import Ask, Attachment, Model, Part, delete_session
 from agentbus.conversations.sessions import list_sessions, read_session
 from agentbus.conversations.sessions._attachments import LARGEST, MISSING
@@ -176,5 +178,27 @@ async def test_only_readers_may_attach_content_and_only_the_agent_reads_its_copy
             assert list(map(type, refusals)) == [Unauthorized, ContentNotFound]
             async with node("viewer", second := Desk(), "w"), second.ctx.session("anna") as session:
                 assert await Viewer.model.ask(session, "Sure?") == "True"
+    finally:
+        world.stop()
+
+
+async def test_file_that_links_to_private_blocks_is_refused(tmp_path):
+    world, ben = World(tmp_path), Desk()
+    world.start()
+    agents = {"ben": ben, "viewer": Viewer()}
+    try:
+        async with world.enroller(), Node(identity=world.identity("both", names=tuple(agents)), agents=agents) as node:
+            store, realm = ben.ctx.content._station.store(), node.subjects.realm
+            with Addition(store, Tree(realm=realm, readers=("anna",))) as private:
+                builder = private.builder()
+                builder.add(PNG * 200)
+                root = private.finish(builder.finish())
+            with Addition(store, Tree(realm=realm)) as public:  # has the links, but none of the data
+                public.write(root, store.get(root))
+                store.commit()
+                ask = Ask(text="What is this?", attachments=[Attachment(media_type="image/png", cid=str(root))])
+                with pytest.raises(Unauthorized, match="'ben' may not read"):
+                    async with ben.ctx.stream(ask, Part, to="viewer") as parts:
+                        await anext(parts)
     finally:
         world.stop()
