@@ -50,7 +50,7 @@ async def show(arguments: Namespace) -> None:
         raise _missing(agent, arguments.session)
     for each in said:
         if arguments.json:
-            output.record({"role": each.role, "text": _text(each), "calls": [call.name for call in each.calls]})
+            output.record(_record(each))
             continue
         for line in _lines(each):
             output.line(printable(line))
@@ -78,8 +78,20 @@ def _text(said: Said) -> str:
     return f"({len(said.text)} characters)" if said.role == "tool" else said.text
 
 
+def _record(said: Said) -> dict[str, object]:
+    return {
+        "role": said.role,
+        "text": _text(said),
+        "calls": [call.name for call in said.calls],
+        "attachments": [image.media_type for image in said.images],
+        "withheld": said.withheld,
+    }
+
+
 def _lines(said: Said) -> Sequence[str]:
     """A message for a person: its speaker, and its lines."""
     first, *more = _text(said).splitlines() or [""]
-    lines = [f"{said.role}: {first}".rstrip(), *(f"  {line}" for line in more)]
+    speaker = f"{said.role} (withheld)" if said.withheld else said.role
+    lines = [f"{speaker}: {first}".rstrip(), *(f"  {line}" for line in more)]
+    lines += (f"  attaches {image.media_type}" for image in said.images)
     return [*lines, *(f"  calls {call.name}" for call in said.calls)]

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from agentbus import Agent, Context, Node, on_start
-from agentbus.conversations.chat import Call, Said
+from agentbus.conversations.chat import Call, Image, Said
 from agentbus.conversations.sessions import delete_session, read_session, session
 from agentbus.errors import StorageFull
 from agentbus.storage import Bucket
@@ -22,6 +22,12 @@ SAID = (
     Said("assistant", "", (CALL,)),
     Said("tool", "wrong: hunter2", call_id="1"),
     Said("assistant", "No."),
+    Said(
+        "user",
+        "And this?",
+        images=(Image("image/png", "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku"),),
+        withheld=True,
+    ),
 )
 
 
@@ -68,9 +74,12 @@ async def test_sessions_are_listed_shown_and_deleted(server: NatsServer) -> None
             "  calls login",
             "tool: (14 characters)",
             "assistant: No.",
+            "user (withheld): And this?",
+            "  attaches image/png",
         ]
         as_json = await command("show", "clerk", NAME, "--json")
         assert [each["role"] for each in as_json.objects] == [each.role for each in SAID]
+        assert (as_json.objects[-1]["attachments"], as_json.objects[-1]["withheld"]) == (["image/png"], True)
         assert "hunter2" not in shown.out + as_json.out
 
         deleted = await command("rm", "clerk", NAME)
