@@ -19,9 +19,13 @@ LONGEST = 16_384
 LIMITS = ("max_completion_tokens", "max_tokens")
 """Both are sent at first, because some servers silently ignore one of them."""
 MOST_ATTEMPTS = 12
+REASONING = "reasoning_content"
 
 _TOO_LARGE = re.compile(r"less|greater|large|exceed|range|at most|maximum|between|afford|[<>]", re.IGNORECASE)
 _NUMBER = re.compile(r"(?<![\w.-])(?<!code': )(?<!status': )\d{2,9}(?![\w-])")
+_EXCLUSIVE = re.compile(r"(\d{1,9}) \(exclusive\)")
+_CALL_ID = re.compile(r"tool[ _]?(?:call|use)s?(?:\[\d+\]|\.\d+)?[ _.]?id", re.IGNORECASE)
+_DEMANDED = re.compile(rf"missing `?{REASONING}|{REASONING}.{{0,40}}(?:is missing|passed back)", re.IGNORECASE)
 _OTHER_CAUSE = re.compile(r"content[_ ](?:filter|policy|management)|moderation|safety", re.IGNORECASE)
 
 
@@ -35,6 +39,8 @@ class Dialect:
         usage: whether the usage is requested.
         schema: whether the schema of an answer is sent as ``response_format``.
         omitted: the unknown fields of earlier answers that are not sent back.
+        short_ids: whether the ids of tool calls are replaced by ids of nine letters and digits.
+        reasoning: whether `REASONING` is added to the earlier answers that lack it, such as those of another model.
         proven: whether the server has accepted `limits`.
         longest: the limit of one request; 0 for none. It is not remembered.
     """
@@ -44,6 +50,8 @@ class Dialect:
     usage: bool = True
     schema: bool = True
     omitted: frozenset[str] = frozenset()
+    short_ids: bool = False
+    reasoning: bool = False
     proven: bool = False
     longest: int = 0
 
@@ -96,7 +104,11 @@ class Negotiation:
     def _corrections(self, complaint: str) -> Iterator[Dialect]:
         """The forms without what the server has named."""
         sent = self.attempt
-        if (overflow := overflow_of(complaint)) and (overflow.asked or not _names_cap(complaint, sent.longest)):
+        overflow = overflow_of(complaint)
+        if overflow and overflow.uncounted:
+            yield replace(sent, longest=0)  # the rest of the context is less than the limit, and ends the answer
+            return
+        if overflow and (overflow.asked or not _names_cap(complaint, sent.longest)):
             if overflow.asked and 0 < (room := overflow.context - overflow.asked) < sent.longest:
                 yield replace(sent, longest=room)
             return
@@ -104,10 +116,17 @@ class Negotiation:
             yield replace(sent, usage=False)
         if self._schema and sent.schema and ("response_format" in complaint or "schema" in complaint):
             yield replace(sent, schema=False)
+        if _CALL_ID.search(complaint):
+            yield replace(sent, short_ids=True)
+        if _DEMANDED.search(complaint):
+            yield replace(sent, reasoning=True, omitted=sent.omitted - {REASONING})
+        elif sent.reasoning and REASONING in complaint:
+            yield replace(sent, reasoning=False)
         if named := {name for name in self._fields - sent.omitted - {"content"} if re.search(_word(name), complaint)}:
             yield replace(sent, omitted=sent.omitted | named)
         if _names_cap(complaint, sent.longest):
-            lower = [number for number in map(int, _NUMBER.findall(complaint)) if number < sent.longest]
+            inclusive = _EXCLUSIVE.sub(lambda bound: str(int(bound[1]) - 1), complaint)
+            lower = [number for number in map(int, _NUMBER.findall(inclusive)) if number < sent.longest]
             cap = max(lower, default=sent.longest // 2)
             lasting = lower and not (overflow and overflow.context) and "afford" not in complaint
             yield replace(sent, longest=max(cap, 1), cap=cap if lasting else sent.cap)
@@ -118,7 +137,8 @@ class Negotiation:
     def _guessed(self, sent: Dialect, complaint: str) -> Iterator[Dialect]:
         """The forms to try when the server has named nothing that agentbus added."""
         overflow = overflow_of(complaint)
-        if _OTHER_CAUSE.search(complaint) or (overflow and overflow.asked >= overflow.context > 0):
+        too_long = overflow and (overflow.uncounted or overflow.asked >= overflow.context > 0)
+        if too_long or _OTHER_CAUSE.search(complaint):
             return
         if not overflow:
             if self._fields:

@@ -12,12 +12,16 @@ _OVERFLOW = re.compile(
     r"context[ _-]?(?:length|size|window|limit)|maximum (?:context|model|prompt|sequence) length|max_model_len"
     r"|(?:prompt|input|messages?|conversation) (?:is |are )?too (?:long|large)|request too large"
     r"|too many (?:\w+ )?tokens|input token count|`inputs` (?:tokens|must)|input length"
-    r"|reduce the length|token limit",
+    r"|reduce the length|token limit|request_too_large|(?:prompt|input|request) (?:token count of \d+ )?exceeds"
+    r" (?:the )?(?:max|limit)|max_tokens must be at least 1, got (?:-|0)",
     re.IGNORECASE,
 )
+_FIELD_REFUSED = "extra_forbidden"  # such an error quotes the field's value, which may contain any words
+_UNCOUNTED = re.compile(r"at least \d+ input tokens|you passed \d+ input|contains \d+ characters", re.IGNORECASE)
 _CONTEXT = re.compile(
-    r"(?:(?:context|model|prompt|sequence) (?:length|size|window|limit)(?: is| of)?(?: only)?|n_ctx'?:|tokens >"
-    r"|tokens allowed|must be <=) \(?(\d{2,9})|(\d{2,9}) maximum context",
+    r"(?:(?:context|model|prompt|sequence) (?:length|size|window|limit)(?: is| of)?(?: only)?:?|n_ctx'?:|tokens >"
+    r"|tokens allowed|must be <=|model token limit:|input length should be \[1,) \(?(\d{2,9})"
+    r"|(\d{2,9}) maximum context",
     re.IGNORECASE,
 )
 _ASKED = re.compile(
@@ -29,17 +33,27 @@ _ASKED = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Overflow:
-    """The tokens of the model's context and of the refused question. Each is 0 if the server did not state it."""
+    """What a server says about a request that does not fit.
+
+    Attributes:
+        context: tokens of the model's context; 0 if the server did not state them.
+        asked: tokens of the refused question; 0 if the server did not state them.
+        uncounted: whether the server stopped counting when the question and the length limit together exceeded the
+            context. The number that it states is then only a lower bound, so `asked` is 0.
+    """
 
     context: int
     asked: int
+    uncounted: bool = False
 
 
 def overflow_of(refusal: str) -> Overflow | None:
     """What a server's message says about an overflow, or None if it reports something else."""
-    if not _OVERFLOW.search(refusal):
+    if not _OVERFLOW.search(refusal) or _FIELD_REFUSED in refusal:
         return None
     refusal = re.sub(r"(?<=\d),(?=\d{3})", "", refusal)
+    if _UNCOUNTED.search(refusal):
+        return Overflow(_number(_CONTEXT, refusal), 0, uncounted=True)
     return Overflow(_number(_CONTEXT, refusal), _number(_ASKED, refusal))
 
 

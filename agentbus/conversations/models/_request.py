@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ..chat import Offer, Options, Said
-from ._dialect import Dialect
+from ._dialect import REASONING, Dialect
 from ._extras import Fields
 from .form import Form, messages_of, tools_of
 
@@ -29,7 +29,7 @@ class Request:
     """
 
     def __init__(self, said: Sequence[Said], offers: Sequence[Offer], options: Options, identity: str) -> None:
-        self._messages = messages_of(list(_portable(said)))
+        self._said = said
         self._extras = [Fields.decode(each.extra, identity) for each in said]
         self._offers = offers
         self._options = options
@@ -38,8 +38,9 @@ class Request:
 
     def body(self, dialect: Dialect) -> Form:
         """All fields except ``model`` and ``stream``."""
-        pairs = zip(self._messages, self._extras, strict=True)
-        body: Form = {"messages": [extra.added_to(each, dialect.omitted) if extra else each for each, extra in pairs]}
+        pairs = zip(messages_of(list(_portable(self._said, short_ids=dialect.short_ids))), self._extras, strict=True)
+        messages = [extra.added_to(each, dialect.omitted) if extra else each for each, extra in pairs]
+        body: Form = {"messages": list(map(_with_reasoning, messages)) if dialect.reasoning else messages}
         if self._offers:
             body["tools"] = tools_of(self._offers)
         if dialect.usage:
@@ -52,13 +53,18 @@ class Request:
         return {**body, **self._options.settings}
 
 
-def _portable(said: Sequence[Said]) -> Iterator[Said]:
+def _with_reasoning(message: Form) -> Form:
+    """The message with reasoning if it is an answer. A space stands in, because some servers refuse an empty string."""
+    return {**message, REASONING: message.get(REASONING) or " "} if message["role"] == "assistant" else message
+
+
+def _portable(said: Sequence[Said], *, short_ids: bool) -> Iterator[Said]:
     """The history with a different id for each call, with valid names of tools, and without empty questions."""
     used: set[str] = {""}
     waiting: list[tuple[str, str]] = []  # the id that the model gave to each open call, and the id that is sent
     for each in said:
         if each.calls:
-            waiting = [(call.id, _unused(call.id, used)) for call in each.calls]
+            waiting = [(call.id, _unused("" if short_ids else call.id, used)) for call in each.calls]
             calls = (
                 replace(call, id=new, name=re.sub(r"[^A-Za-z0-9_-]", "_", call.name)[:64] or "_")
                 for call, (_, new) in zip(each.calls, waiting, strict=True)

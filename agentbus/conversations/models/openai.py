@@ -11,18 +11,20 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, Sequence
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, urlsplit
 
-from ...errors import AnswerBroken, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
+from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
 from ..chat import DEFAULTS, Heard, Offer, Options, Progress, Said
 from ._dialect import Dialect, Negotiation
+from ._errors import details, is_permanent, with_cause
+from ._events import EventLimit
 from ._overflow import overflow_of
 from ._request import Request
 from .assembling import Assembly
 
 if TYPE_CHECKING:
-    from openai import APIError, APIStatusError, AsyncOpenAI, AsyncStream
+    from openai import APIStatusError, AsyncOpenAI, AsyncStream
     from openai.types.chat import ChatCompletionChunk
 
 OPENAI = "https://api.openai.com/v1"
@@ -85,7 +87,9 @@ class OpenAIModel:
         request = Request(said, offers, options, self._identity)
         async with await self._ask(client, request, longest, options.timeout_s) as stream:
             await _check_kind(stream)
+            limit = EventLimit(stream.response)
             while (chunk := await self._next(stream, assembly)) is not None:
+                limit.reset()
                 before = assembly.unseen
                 text = assembly.take(chunk)
                 if assembly.unseen > before or not text:
@@ -129,7 +133,7 @@ class OpenAIModel:
                 if not negotiation.refused(str(error.body), str(failure)):
                     raise ModelRefused(negotiation.reason) from None
             except APIConnectionError as error:
-                raise ModelUnavailable(f"no answer from {self._url}: {_why(error)}") from error
+                raise ModelUnavailable(f"no answer from {self._url}: {with_cause(error)}") from error
             else:
                 self._dialect = negotiation.accepted()
                 return stream
@@ -139,16 +143,18 @@ class OpenAIModel:
 
         try:
             return await anext(stream, None)
+        except AnswerCutOff:
+            raise
         except Exception as error:  # older clients pass on the errors of their HTTP library
-            why = self._hide(_details(error) if isinstance(error, APIError) else _why(error))
+            why = self._hide(details(error) if isinstance(error, APIError) else with_cause(error))
             if not (assembly.characters or assembly.unseen) and overflow_of(why):
                 raise ModelRefused(f"{self._url} answered {why}") from None
             raise AnswerBroken(f"the model's answer broke off after {assembly.characters} characters: {why}") from None
 
     def _refusal(self, error: APIStatusError) -> ModelFailed:
-        text = self._hide(f"{self._url} answered {_details(error)}")
+        text = self._hide(f"{self._url} answered {details(error)}")
         busy = error.status_code in (408, 409, 429) or error.status_code >= 500
-        if busy and error.code != "insufficient_quota" and not (error.status_code == 500 and overflow_of(text)):
+        if busy and error.code != "insufficient_quota" and not (error.status_code == 500 and is_permanent(text)):
             pause = error.response.headers.get("retry-after")
             return ModelUnavailable(f"{text}; it asks to wait: Retry-After: {pause}" if pause else text)
         if error.status_code == 404:
@@ -216,18 +222,3 @@ async def _check_kind(stream: AsyncStream[Any]) -> None:
         shown = " ".join(text[:SHOWN].split())
         url = str(stream.response.url).partition("?")[0]
         raise AnswerBroken(f"{url} answered with {kind} in place of a stream of events: {shown}")
-
-
-def _details(error: APIError) -> str:
-    """The server's message, and the fields of its error that the client leaves out: they may identify an overflow."""
-    text, body = _why(error), error.body
-    fields = cast("dict[str, object]", body) if isinstance(body, dict) else {}
-    names = ("code", "n_ctx", "n_prompt_tokens")
-    more = [f"{name}: {fields[name]}" for name in names if fields.get(name) and f"'{name}'" not in text]
-    return f"{text} ({', '.join(more)})" if more else text
-
-
-def _why(error: Exception) -> str:
-    """What a client's error says, and what caused it."""
-    cause = error.__cause__
-    return f"{error} ({type(cause).__name__}: {cause})" if cause is not None else str(error)

@@ -17,6 +17,13 @@ from agentbus.conversations.models._overflow import Overflow, overflow_of
         ("The input token count (40000) exceeds the maximum number of tokens allowed (32768)", 32768, 40000),
         ("Prompt contains 40000 tokens, too large for model with 32768 maximum context length", 32768, 40000),
         ("Your input exceeds the context window of this model", 0, 0),
+        ("prompt too long; exceeded max context length by 170 tokens", 0, 0),
+        ("The prompt is too long: 9000, model maximum context length: 8192", 8192, 9000),
+        ("max_tokens must be at least 1, got -90.", 0, 0),
+        ("Range of input length should be [1, 8192]", 8192, 0),
+        ("Your request exceeded model token limit: 8192", 8192, 0),
+        ("Request exceeds the maximum number of tokens", 0, 0),
+        ("Prompt exceeds max length", 0, 0),
     ],
 )
 def test_overflow_is_recognized_with_its_numbers(message, context, asked):
