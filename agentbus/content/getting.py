@@ -111,12 +111,13 @@ class Getting:
         await self._fetching_all(self._progress)
 
     def _fetching(self) -> Fetch:
-        if self._fetch is None:  # a raw root is all of its content
+        if self._fetch is None or self._fetch.failed:  # a raw root is all of its content
+            self._prefetched.clear()
             self._fetch = self._station.exchange.fetch(self._root, port=self._port, lazy=self._root.codec != RAW)
         return self._fetch
 
     async def _fetching_all(self, progress: Progress | None) -> Fetch:
-        before = self._fetch
+        before = None if self._fetch is None or self._fetch.failed else self._fetch
         if before is not None and not before.lazy:
             return before
         await self.close()

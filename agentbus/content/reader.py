@@ -23,6 +23,7 @@ class Reader:
 
     Only the blocks that are read are fetched. After 4 MiB in a row, the reader fetches ahead by a quarter of what was
     read in a row. ``read()`` and ``async for`` from the start of the file download all of it in the background.
+    After a call has failed or was cancelled, the position is unchanged, and the call can be repeated.
 
     Args:
         walk: reads the file, which may be encrypted.
@@ -49,9 +50,11 @@ class Reader:
         self._rest = bytearray()  # the bytes from the position on that were taken from the walk
         self._position = 0
         self._run_start = 0
+        self._interrupted: asyncio.Future[bytes] | None = None  # the work of a `_more` that has not returned
 
     async def size(self) -> int:
         """Bytes of the whole file."""
+        await self._resume()
         if self._walk.size is None:
             self._rest += await self._more(0)
         return self._walk.size or 0
@@ -93,6 +96,7 @@ class Reader:
             ContentInvalid: it is no file.
             ContentStoreFull: the store has no room for the blocks.
         """
+        await self._resume()
         while (n < 0 or len(self._rest) < n) and self._walk.wanted is not None:
             self._rest += await self._more(WINDOW if n < 0 else n - len(self._rest), to_end=n < 0)
         data = bytes(self._rest if n < 0 else self._rest[:n])
@@ -102,12 +106,21 @@ class Reader:
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """What is left, in pieces of the size that they come in."""
+        await self._resume()
         while self._rest or self._walk.wanted is not None:
             if self._rest:
                 yield await self.read(len(self._rest))
             elif data := await self._more(1, to_end=self._position >= SEQUENTIAL):
                 self._position += len(data)
                 yield data
+            await self._resume()
+
+    async def _resume(self) -> None:
+        """Moves the walk back after a call that was cancelled or has failed."""
+        if self._interrupted is not None:
+            await asyncio.wait((self._interrupted,))
+            self._interrupted = None
+            self._walk.seek(self._position + len(self._rest))
 
     def _has_read_all(self) -> bool:
         return not self._run_start and self._walk.wanted is None
@@ -120,15 +133,17 @@ class Reader:
             to_end: whether the caller will read the rest of the file.
         """
         run = self._position - self._run_start
-        data = await asyncio.to_thread(self._kept, min(needed + run, AHEAD))
+        self._interrupted = asyncio.get_running_loop().run_in_executor(None, self._kept, min(needed + run, AHEAD))
+        data = await asyncio.shield(self._interrupted)
         wanted = self._walk.wanted
-        if data or wanted is None or (not needed and self._walk.size is not None):
-            return data
-        if to_end and not self._run_start and self._fetch_all is not None:
-            await self._fetch_all()
-        elif self._prefetch is not None:
-            await self._prefetch(self._walk.upcoming(min(needed + (run // 4 if run >= SEQUENTIAL else 0), WINDOW)))
-        return bytes(self._walk.take(await self._fetch(wanted)))
+        if not data and wanted is not None and (needed or self._walk.size is None):
+            if to_end and not self._run_start and self._fetch_all is not None:
+                await self._fetch_all()
+            elif self._prefetch is not None:
+                await self._prefetch(self._walk.upcoming(min(needed + (run // 4 if run >= SEQUENTIAL else 0), WINDOW)))
+            data = bytes(self._walk.take(await self._fetch(wanted)))
+        self._interrupted = None
+        return data
 
     def _kept(self, needed: int) -> bytes:
         """What the store has of the next bytes, and at least one block if it has that. Runs in a thread."""

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import threading
+from contextlib import closing
 from random import Random
 
 import pytest
 
 from agentbus import Node
 from agentbus.content.cid import Cid
+from agentbus.content.files import FileWalk
+from agentbus.content.reader import Reader
+from agentbus.content.store import BlockStore
+from agentbus.content.transfer import fetcher
+from agentbus.errors import ContentNotFound
 from tests.content.store.blocks import stored
 
 MIB = 1 << 20
@@ -75,3 +83,42 @@ async def test_file_that_was_read_completely_is_a_complete_copy(remote, tmp_path
     assert b"".join(parts) == DATA
     (tree,) = node.content_door.station().store().trees(root=Cid.parse(cid))
     assert (tree.complete, tree.size) == (True, stored(tmp_path / "reader"))
+
+
+@pytest.mark.parametrize("count", [MIB, -1])
+async def test_a_failed_read_can_be_repeated_when_the_holder_is_back(tmp_path, monkeypatch, count):
+    async with (
+        Node("memory://seek", content=tmp_path / "holder") as holder,
+        Node("memory://seek", content=tmp_path / "reader") as node,
+    ):
+        cid = await holder.content.put(DATA)
+        async with node.content.open(cid) as file:
+            assert await file.read(10) == DATA[:10]
+            await holder.content.remove(cid)
+            with monkeypatch.context() as patch:
+                patch.setattr(fetcher, "GONE_S", 0.3)
+                patch.setattr(fetcher, "NOBODY_S", 0.3)
+                with pytest.raises(ContentNotFound):
+                    await file.read(count)
+            await holder.content.put(DATA)
+            assert await file.read(count) == DATA[10:][: None if count < 0 else count]
+
+
+async def test_a_cancelled_read_loses_no_bytes(tmp_path):
+    async with Node("memory://seek", content=tmp_path / "store") as node:
+        root = Cid.parse(await node.content.put(DATA[: 3 * MIB]))
+    entered, release = threading.Event(), threading.Event()
+    with closing(BlockStore(tmp_path / "store", limit=1 << 30)) as store:
+
+        def slow_disk(cid):
+            entered.set()
+            release.wait(30)
+            return store.get(cid)
+
+        file = Reader(FileWalk(root), slow_disk, None)
+        reading = asyncio.create_task(file.read(MIB))
+        await asyncio.to_thread(entered.wait, 30)
+        reading.cancel()
+        await asyncio.wait((reading,))
+        release.set()
+        assert await file.read() == DATA[: 3 * MIB]

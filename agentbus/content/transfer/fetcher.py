@@ -134,6 +134,11 @@ class Fetch:
         self._news.set()
 
     @property
+    def failed(self) -> bool:
+        """Whether the download has ended with an error."""
+        return self._task.done() and not self._task.cancelled() and self._task.exception() is not None
+
+    @property
     def _extra(self) -> set[Cid]:
         return self._keeper.extra if self._keeper is not None else set()
 
