@@ -17,6 +17,7 @@ from ..cid import DAG_PB, RAW, Cid, cid_of
 from ..dag import Link, decode_node, links
 from . import trees
 from ._carving import Carver, Found
+from ._removal import REMOVED
 from .batches import enter, is_garbage, record_lengths
 from .collecting import sweep
 from .index import BLOCK_ID, STALE, Index
@@ -67,7 +68,7 @@ class Recovery:
             self._enter(number, staging, carver)
         recovered = [self._adopt(root) for root in self._roots(staging)]
         with self._index.changing(counted=True) as db:
-            db.execute(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", (staging,))
+            db.execute(f"UPDATE trees SET state = {DROPPED} WHERE id = ? OR realm = ?", (staging, REMOVED))
             db.execute(  # copies that were collected after the backup; what is left of them was recovered
                 f"UPDATE trees SET state = {DROPPED} WHERE pinned = 0 AND id IN (SELECT tree FROM lost)"
                 " AND id < (SELECT value FROM meta WHERE name = ?)",
@@ -90,8 +91,9 @@ class Recovery:
         with self._index.changing(counted=True) as db:
             db.execute(
                 "INSERT OR IGNORE INTO members SELECT ?, block FROM members WHERE tree IN (SELECT id FROM trees"
-                f" WHERE id < ? AND expires_us = 0 AND (state = {PARTIAL} OR state = {COMPLETE} AND pinned = 0))",
-                (staging, first),
+                " WHERE id < ? AND realm <> ? AND expires_us = 0"
+                f" AND (state = {PARTIAL} OR state = {COMPLETE} AND pinned = 0))",
+                (staging, first, REMOVED),
             )
 
     @contextmanager

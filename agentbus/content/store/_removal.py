@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING
 
 from ...errors import ContentNotFound
 from ..cid import Cid
-from .index import Index
-from .trees import COLUMNS, COMPLETE, DROPPED, HOLDERS, Tree, from_row
+from .index import STALE, Index
+from .trees import COLUMNS, COMPLETE, DROPPED, HOLDERS, PARTIAL, Tree, from_row
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
 
 WITHDRAWN = "withdrawn "
 """Prefix of the `meta` entries that stop other stores from placing a replica of removed content here again."""
+REMOVED = "/removed"
+"""The realm of removed trees whose blocks wait for a repair. No node can have this realm, so nobody can read them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,11 @@ def withdraw(index: Index, root: Cid, abandoned: set[int]) -> Removal:
     with index.changing(counted=True) as db:
         removed = _select(db, f"root = ? AND +state <> {DROPPED}", root.to_bytes())
         db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ?", [(tree.id,) for tree in removed])
+        db.executemany(  # content that a stale index does not know may need these blocks
+            f"UPDATE trees SET state = {PARTIAL}, root = NULL, realm = '{REMOVED}', public = 0, pinned = 0,"
+            " replicas = 1, expires_us = 0 WHERE id = ? AND id < (SELECT value FROM meta WHERE name = ?)",
+            [(tree.id, STALE) for tree in removed],
+        )
         if removed:
             left = [(tree,) for (tree,) in db.execute(HOLDERS, (root.digest,)).fetchall() if tree in abandoned]
             db.executemany(f"UPDATE trees SET state = {DROPPED} WHERE id = ? AND +state <> {COMPLETE}", left)

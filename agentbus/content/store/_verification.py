@@ -80,6 +80,9 @@ def verify(
         with alone(folder / "repair"):
             forget(index, segments, damaged)
             recovered = Recovery(index, segments, now_us).run()
+        if recovered:  # the recovery has hashed the blocks that it found
+            count = max(count, index.value("SELECT count(*) FROM blocks"))
+            size = max(size, int(index.value("SELECT total(used) FROM segments")))
     return Verification(
         blocks=count,
         size=size,

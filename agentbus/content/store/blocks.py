@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
@@ -77,7 +78,9 @@ class BlockStore:
             self._network = _host.network_file_system(folder)
             self._leases = Leases(folder, network=bool(self._network), read_only=self.read_only)
             opened.callback(self._leases.close)
-            self._index = Index(folder / "index.db", read_only=self.read_only, shared=self._leases.is_shared())
+            index = partial(Index, folder / "index.db", read_only=self.read_only, shared=self._leases.is_shared())
+            # SQLite needs room even to open the index. No reserve is made before the format has been checked.
+            self._index = index() if self.read_only else Reserve(folder / "reserve", read_only=True).lend(index)
             opened.callback(self._index.close)
             parts = self._index, self._segments, self._leases
             self._writer = Writer(folder, *parts, size=self._segment_size, limit=limit, now_us=self._now_us)

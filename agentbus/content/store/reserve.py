@@ -25,19 +25,25 @@ class Reserve:
         if not read_only:
             self._hold()
 
-    def _hold(self) -> None:
+    def _hold(self, size: int = SIZE) -> None:
+        """Grows the file to `size` bytes if the disk has room for them."""
+        before = 0
         try:
-            if self._path.exists() and self._path.stat().st_size == SIZE:
+            before = self._path.stat().st_size if self._path.exists() else 0
+            if before >= size:
                 return
-            with self._path.open("wb") as file:
+            with self._path.open("ab") as file:
                 give_to_owner(self._path, self._path.with_name("segments"))
                 if allocate := getattr(os, "posix_fallocate", None):  # macOS has none
-                    allocate(file.fileno(), 0, SIZE)
+                    allocate(file.fileno(), 0, size)
                 else:
-                    file.write(bytes(SIZE))
-        except OSError:  # then there is none, and what is full stays so
+                    file.write(bytes(size - before))
+        except OSError:
             with suppress(OSError):
-                self._path.unlink()
+                if before:
+                    os.truncate(self._path, before)
+                else:
+                    self._path.unlink()
 
     def lend(self, remove: Callable[[], Result]) -> Result:
         """Runs `remove`, and if the disk is full, once more with the space of the reserve. Raises what it raises."""
@@ -50,4 +56,5 @@ class Reserve:
             try:
                 return remove()
             finally:
-                self._hold()
+                for eighths in range(1, 9):  # keep what fits, or the program that filled the disk takes it all
+                    self._hold(SIZE * eighths // 8)

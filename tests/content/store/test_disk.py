@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from agentbus.content.store import BlockStore, Tree, segments
+from agentbus.content.store import BlockStore, Tree, blocks, segments
+from agentbus.content.store.index import Index
 from agentbus.content.store.reserve import SIZE, Reserve
 from agentbus.errors import ContentFailed, ContentStoreFull
 
@@ -143,3 +145,27 @@ def test_reserve_lets_a_full_disk_be_emptied(tmp_path: Path) -> None:
     assert reserve.lend(remove) == "removed"
     assert tried == [True, False]
     assert (tmp_path / "reserve").stat().st_size == SIZE
+
+
+def test_a_store_opens_on_a_full_disk_and_keeps_a_part_of_its_reserve(tmp_path, monkeypatch):
+    store = BlockStore(tmp_path, limit=LIMIT)
+    root = add(store, "a")
+    store.close()
+
+    def index_that_needs_room(*arguments, **options):
+        if (tmp_path / "reserve").exists():
+            raise ContentStoreFull("no room on the disk")
+        return Index(*arguments, **options)
+
+    def allocate(descriptor, _, size):
+        if size == SIZE:
+            raise OSError(28, "No space left on device")
+        os.ftruncate(descriptor, size)
+
+    monkeypatch.setattr(blocks, "Index", index_that_needs_room)
+    monkeypatch.setattr(os, "posix_fallocate", allocate, raising=False)
+    store = BlockStore(tmp_path, limit=LIMIT)
+    assert whole(store, "a")
+    store.remove(root)
+    store.close()
+    assert (stored(tmp_path), (tmp_path / "reserve").stat().st_size) == (0, SIZE * 7 // 8)

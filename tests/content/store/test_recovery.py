@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
 from contextlib import closing
 from random import Random
 
@@ -129,3 +130,43 @@ async def test_node_warns_of_a_lost_index_and_reads_recovered_content(tmp_path, 
         await node.content.pin(cid)
         await node.content.save(cid, tmp_path / "saved")
     assert (tmp_path / "saved").read_bytes() == data
+
+
+def test_removing_with_an_older_index_keeps_blocks_that_unknown_content_shares(tmp_path):
+    folder, model = tmp_path / "store", tmp_path / "model"
+    model.mkdir()
+    (model / "weights").write_bytes(Random(1).randbytes(2 * MIB))
+    with opened(folder) as store:
+        first = put(store, model, public=True)
+    shutil.copy(folder / "index.db", tmp_path / "backup")
+    (model / "notes").write_text("version 2")
+    with opened(folder) as store:
+        second = put(store, model)
+    shutil.copy(tmp_path / "backup", folder / "index.db")
+    with opened(folder) as store:
+        assert store.remove(first).containers == ()
+        store.collect()
+        assert store.readable(first, REALM) == []
+        found = store.verify(repair=True)
+        assert (found.ok, [tree.root for tree in found.recovered]) == (True, [second])
+        assert is_whole(store, second)
+        assert ([tree.root for tree in store.trees()], store.get(first)) == ([second], None)
+
+
+def test_a_repair_counts_the_blocks_that_it_recovers(tmp_path):
+    with opened(tmp_path) as store:
+        put(store, (1, 300))
+    lose_index(tmp_path)
+    with opened(tmp_path) as store:
+        found = store.verify(repair=True)
+    assert (found.blocks, found.size) == (1, 300)
+
+
+def test_statements_of_an_index_without_their_table_outlive_their_content(tmp_path):
+    with opened(tmp_path) as store:
+        root = add(Addition(store, Tree(realm=REALM), None, lambda _: b"statement"), b"result", lambda *_: None)
+    with closing(sqlite3.connect(tmp_path / "index.db")) as db:
+        db.executescript("DROP TRIGGER statement_added; DROP TABLE statements")
+    with opened(tmp_path) as store:
+        store.remove(root)
+        assert list(store.statements()) == [(root, b"statement")]
