@@ -54,6 +54,8 @@ class FolderScan:
     def run(self, root: Path) -> Link:
         """Returns a link to the folder. Raises as `hashing.add_path`."""
         real = root.resolve()
+        if self._is_store(real):
+            raise ContentInvalid(f"{root} is the content store itself. To back it up, copy the folder")
         self._enter(str(root), "", real, real)
         while True:
             folder = self._open[-1]
@@ -66,7 +68,14 @@ class FolderScan:
                 return link
             self._open[-1].found.append(link._replace(name=folder.name))
 
+    def _is_store(self, folder: Path) -> bool:
+        store = self._selection.store
+        return store is not None and store.exists() and folder.samefile(store)
+
     def _enter(self, path: str, name: str, real: Path, top: Path) -> None:
+        if self._is_store(real):
+            self._selection.warn(f"left out {path}, which is the content store itself")
+            return
         with os.scandir(path) as entries:
             self._open.append(_OpenFolder(name, real, top, iter(sorted(entries, key=lambda entry: entry.name))))
 
@@ -101,7 +110,10 @@ class FolderScan:
             return self._follow(entry, target)
         if is_cached_file(path):
             return self._add_file(Path(entry.path))
-        self._selection.warn(f"left out the link {entry.path} -> {target}, which leads out of the folder. {FOLLOW}")
+        broken = "" if os.path.exists(path) else " and points to nothing. Restore the missing file first"
+        self._selection.warn(
+            f"left out the link {entry.path} -> {target}, which leads out of the folder{broken}. {FOLLOW}"
+        )
         return None
 
     def _follow(self, entry: os.DirEntry[str], target: str) -> Link | None:

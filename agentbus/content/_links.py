@@ -32,6 +32,7 @@ class Selection:
         links: ``auto`` follows the outside links of the Hugging Face cache and leaves out the others, ``follow``
             follows all outside links, and ``keep`` stores them as links.
         warn: receives a message about each entry that is left out or cannot be saved later.
+        store: the folder of the store that is added to. It is left out, because it holds content for other readers.
 
     Raises:
         ConfigurationError: `links` has another value.
@@ -40,6 +41,7 @@ class Selection:
     hidden: bool = False
     links: Links = "auto"
     warn: Callable[[str], object] = lambda _: None
+    store: Path | None = None
 
     def __post_init__(self) -> None:
         if self.links not in get_args(Links):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import stat
 import threading
@@ -52,6 +53,8 @@ LARGE = 1 << 20
 DEEPEST = 512
 """Folders in one another."""
 FOLDERS = frozenset({Kind.FOLDER, Kind.SHARD})
+STORE_ENTRY = re.compile(r"index\.db(-\w+)?|segments|manifests|leases|downloads|generation|reserve|lock|repair")
+"""The names that a store uses in its folder."""
 
 
 class TargetDiffers(ContentFailed):
@@ -91,7 +94,7 @@ def save(
 
     Args:
         path: a new name, an empty folder, or for a file also a file, pipe or device. A link is followed.
-        replace: make the path equal to the content, whatever it holds. Call `check_replaceable` first.
+        replace: make the path equal to the content, whatever it holds. Call `check_target` first.
         overwrite: whether a file may replace another file without `replace`.
 
     Raises:
@@ -190,6 +193,16 @@ def check_replaceable(path: Path, store: Path) -> None:
             raise ContentFailed(f"{path} {relation} {what}, so it cannot be replaced. Name a folder for this content")
 
 
+def check_target(path: Path, store: Path, *, replace: bool = False) -> None:
+    """Raises `ContentFailed` if writing to a path would damage a store, or as `check_replaceable` with `replace`."""
+    if replace:
+        check_replaceable(path, store)
+    real = Path(os.path.realpath(path))
+    for entry in (real, *real.parents):
+        if STORE_ENTRY.fullmatch(entry.name) and any(_same_place(entry.parent, s) for s in (store, content_folder())):
+            raise ContentFailed(f"{path} belongs to the content store {entry.parent}. Name a path outside the store")
+
+
 def _same_place(one: Path, other: Path) -> bool:
     try:
         return one.samefile(other)  # also through a bind mount, or with other capitals
@@ -234,9 +247,14 @@ class _Update:
                 name = shown(item.path.name)
                 raise ContentInvalid(f"two entries are named {name} on this disk. Save one by itself") from None
         for names, target in self._links.items():
-            if not names or leads_out(names[:-1], target, self._links.get):
+            if not names:
                 raise ContentInvalid(
-                    f"{shown('/'.join(names) or self._top.name)} is a link to {shown(target)}, which is not in this"
+                    f"{self._root} is a link to {shown(target)}, which is not in this content. Name the entry that the"
+                    " link points to, or the folder that contains both"
+                )
+            if leads_out(names[:-1], target, self._links.get):
+                raise ContentInvalid(
+                    f"{shown('/'.join(names))} is a link to {shown(target)}, which is not in this"
                     " content. Save the other entries by themselves, as CID/NAME, or add the folder with --links follow"
                 )
 

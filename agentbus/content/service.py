@@ -21,7 +21,7 @@ from .listing import Entry, entries, inner
 from .own_thread import in_own_thread
 from .reader import Reader
 from .replicas.shelf import COPIES
-from .saving import check_replaceable, save_in_thread
+from .saving import check_target, save_in_thread
 from .stating import attester_of, folders_of, origin_of
 from .station import Station, check_readers
 from .store import RECOVERED, BlockStore, Tree, Verification
@@ -107,7 +107,7 @@ class Content:
             raise ConfigurationError(f"readers={names!r} and public=True: it is for these readers, or for anybody")
         if wait_s is not None and replicas < 2:
             raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
-        selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning)
+        selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning, store=self._station.folder)
         told = self._told(progress)
         if only_hash:
             return str(await address_of(source, selection, told, group=group))
@@ -208,8 +208,7 @@ class Content:
                 the home folder, the store, or a parent of one of them.
             OSError: the path can't be written.
         """
-        if replace:
-            await asyncio.to_thread(check_replaceable, Path(path), self._station.folder)
+        await asyncio.to_thread(check_target, Path(path), self._station.folder, replace=replace)
         async with self._getting(cid, progress) as (got, root):
             await got.walk(root)  # who can't decrypt a file need not fetch it
             await got.whole()

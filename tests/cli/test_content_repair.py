@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
+from agentbus.errors import ContentFailed
 from tests.cli.test_content import Shell
 from tests.content.trees import make
 from tests.nats_server import NatsServer
@@ -69,3 +70,22 @@ async def test_commands_warn_of_a_lost_index_and_repair_recovers_the_content(she
     assert "warning" not in listed.err
     await shell.told("get", cid, "-o", "copy")
     assert (shell.folder / "copy").read_bytes() == (shell.folder / "big").read_bytes()
+
+
+async def test_the_files_of_the_store_are_refused_as_targets(shell: Shell) -> None:
+    cid = await shell.told("add", "data/list")
+    store = shell.folder / ".home/content"
+    [segment] = (store / "segments").iterdir()
+    (shell.folder / "alias").symlink_to(store / "index.db")
+    for command, target in (("get", "alias"), ("export", str(segment))):
+        refused = await shell.run(command, cid, "-o", target)
+        assert (refused.status, "belongs to the content store" in refused.err) == (1, True)
+    async with Node("memory://targets", content=store) as node:
+        for entry in store.iterdir():
+            with pytest.raises(ContentFailed, match="belongs to the content store"):
+                await node.content.save(cid, entry)
+    assert await shell.told("get", cid, "-o", "-") == "customers"
+
+
+async def test_verify_warns_if_there_was_no_store(shell: Shell) -> None:
+    assert "there was no content store" in (await shell.run("verify")).err

@@ -151,3 +151,24 @@ async def test_put_has_the_options_of_the_command(tmp_path: Path, caplog: pytest
     assert read(tmp_path / "copy") == {".zarray": "{}", "out": "far"}
     assert "data/.zarray" in caplog.text
     assert "data/out" in caplog.text
+
+
+def test_a_missing_blob_is_reported_as_missing(tmp_path: Path) -> None:
+    arrived, [warning] = moved(cache(tmp_path, {"model": Symlink("../../blobs/gone")}), tmp_path)
+    assert (arrived, "points to nothing" in warning) == ({}, True)
+
+
+async def test_the_store_is_left_out_of_a_folder_that_contains_it(tmp_path: Path, caplog) -> None:
+    project = make(tmp_path / "project", {"code": "public"})
+    (project / "again").symlink_to("store")
+    async with Node("memory://links", content=project / "store") as node:
+        await node.content.put(b"private")
+        cid = await node.content.put(project, public=True, links="follow")
+        assert [(entry.name, entry.kind) for entry in await node.content.ls(cid)] == [
+            ("again", "link"),
+            ("code", "file"),
+        ]
+        assert await node.content.put(project, only_hash=True) == cid
+        with pytest.raises(ContentInvalid, match="is the content store itself"):
+            await node.content.put(project / "again")
+    assert "which is the content store itself" in caplog.text

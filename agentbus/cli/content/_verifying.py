@@ -6,6 +6,7 @@ from argparse import Namespace
 from collections.abc import Sequence
 
 from agentbus.content.service import Content
+from agentbus.content.settings import content_folder
 from agentbus.content.store import Tree
 from agentbus.errors import AgentBusError
 from agentbus.observability._terminal import listed_name
@@ -17,6 +18,8 @@ from .store import opened, warn, with_node
 
 def verify(arguments: Namespace) -> int:
     """Returns 1 if content is still damaged, or if the index still lacks data."""
+    if not (folder := content_folder()).exists():
+        warn(f"there was no content store at {folder}, so an empty one is checked. Check AGENTBUS_CONTENT")
     with opened(quiet=True) as store:
         with Progress("checking") as progress:
             found = store.verify(repair=arguments.repair, progress=progress)

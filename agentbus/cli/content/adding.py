@@ -20,6 +20,7 @@ from agentbus.content.adding import Addition, add, address, name_of
 from agentbus.content.cid import Cid, parse_path
 from agentbus.content.groups import Hosted
 from agentbus.content.service import Content
+from agentbus.content.settings import content_folder
 from agentbus.content.stating import attester_of, folders_of, origin_of
 from agentbus.content.station import check_readers
 from agentbus.content.store import BlockStore, Tree
@@ -170,7 +171,7 @@ def warn_of_wider_access(store: BlockStore, root: Cid, made: Tree) -> None:
 def _selection(arguments: Namespace) -> Generator[Selection]:
     """Its warnings are printed after the block, so that they do not run into the progress line."""
     warnings: list[str] = []
-    yield Selection(hidden=arguments.hidden, links=arguments.links, warn=warnings.append)
+    yield Selection(hidden=arguments.hidden, links=arguments.links, warn=warnings.append, store=content_folder())
     for text in warnings:
         warn(text)
 

@@ -13,7 +13,7 @@ from typing import IO
 from agentbus.content.adding import Addition, blocks, keep, name_of
 from agentbus.content.car import frame, read_car, write_header
 from agentbus.content.cid import Cid
-from agentbus.content.saving import save_stream
+from agentbus.content.saving import check_target, save_stream
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentInvalid
 from agentbus.observability._terminal import listed_name
@@ -73,6 +73,7 @@ def write(arguments: Namespace) -> int:
             sys.stdout.buffer.flush()
             return 0
         path = Path(arguments.output or f"{root}.car")
+        check_target(path, store.folder)
         with writing(path) as written:
             save_stream(_archive(root, reader(store), written), path, partial(written, 0))
     if arguments.json:

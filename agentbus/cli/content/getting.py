@@ -15,7 +15,7 @@ from agentbus.content.files import FileWalk
 from agentbus.content.folders import read_folder
 from agentbus.content.groups import Keys
 from agentbus.content.listing import KINDS, Entry
-from agentbus.content.saving import FOLDERS, TargetDiffers, check_replaceable, kind_of, save
+from agentbus.content.saving import FOLDERS, TargetDiffers, check_target, kind_of, save
 from agentbus.content.sealed import SealedWalk
 from agentbus.content.service import Content
 from agentbus.content.settings import content_folder
@@ -41,8 +41,7 @@ def get(arguments: Namespace) -> int:
     into = output is None or output.endswith(os.sep)
     name = names[-1] if names else str(top)
     path = Path(output or ".") / name if into else Path(output or ".")
-    if arguments.replace:
-        check_replaceable(path, content_folder())  # before a long download
+    check_target(path, content_folder(), replace=arguments.replace)  # before a long download
     with held(arguments) as (store, root):
         read = reader(store)
         walk = partial(Keys(lambda: (arguments.identity,)).walk, get=read)
@@ -52,8 +51,7 @@ def get(arguments: Namespace) -> int:
         is_folder = kind_of(root, read) in FOLDERS
         if not (into or is_folder) and path.is_dir():
             path, into = path / name, True
-            if arguments.replace:
-                check_replaceable(path, store.folder)
+            check_target(path, store.folder, replace=arguments.replace)
         write = partial(save, replace=arguments.replace, overwrite=not into, make_room=store.make_room_for)
         try:
             with writing(path) as written:

@@ -28,12 +28,15 @@ def ls(arguments: Namespace) -> int:
         trees = [tree for tree in store.trees(realm=arguments.realm) if tree.root is not None]
         damaged = {tree.id for tree in store.damaged()}
         usage = store.usage()
+        warned = not trees and store.warnings()
     if arguments.json:
         for tree in trees:
             record({**_facts(tree), "damaged": tree.id in damaged})
         return 0
     if not trees:
-        note("nothing is here yet: agentbus content add PATH adds a file or folder")
+        note(
+            "no content is listed" if warned else "nothing is here yet: agentbus content add PATH adds a file or folder"
+        )
         return 0
     line(plain_table(COLUMNS, [_row(tree, damaged=tree.id in damaged) for tree in trees], ("SIZE",)))
     note(f"{sized(usage.used)} of {sized(usage.limit)} are used, {sized(usage.pinned)} of them pinned")
