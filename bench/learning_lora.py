@@ -60,7 +60,7 @@ async def lora(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Ro
     first, *later = (np.diff(totals) / LEARNERS).tolist()
     for what, moved, required in (
         ("a LoRA round", max(later), "<= 3x"),
-        ("the first round, with the start", first, ""),
+        ("the first round, with the start", first, "<= 3x"),
     ):
         figure = f"{moved / trained:.2f}x ({moved:,.0f} and {trained:,} bytes)"
         yield f"bytes for each learner in {what}, beside the trained arrays", figure, required

@@ -224,6 +224,18 @@ class Layout:
         return replace(self.thaw(self.frozen), local_statistics=False)
 
 
+def check_finite(start: Weights) -> None:
+    """Raise a `ConfigurationError` that names the first array of a start that holds an infinity or a NaN."""
+    layout = Layout.of(start)
+    for place, each in enumerate(start):
+        if not np.isfinite(each).all():
+            name = repr(layout.names[place]) if layout.names else place
+            remedy = "Start with finite numbers."
+            if layout.kinds[place] is Kind.STATISTIC:
+                remedy += " In PyTorch, register a constant buffer, such as an attention mask, with persistent=False."
+            raise ConfigurationError(f"start: some of the weights are not finite, in the array {name}. {remedy}")
+
+
 def arrange(weights: Weights, names: Sequence[str]) -> list[Array]:
     """Return the arrays of `weights` in the `order` of `names`, without checking their shapes. Raises `ValueError`."""
     found = arrays(weights, "weights")

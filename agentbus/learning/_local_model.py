@@ -7,12 +7,14 @@ key in each later request. A request without a key carries the whole model.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 
+import numpy as np
+
 from ..errors import Refused
-from ._layout import Kind, Layout
+from ._layout import Kind, Layout, digest
 from .weights import Array, Weights, fault
 
 
@@ -74,10 +76,20 @@ class LocalModel:
         layout = Layout.of(weights)
         self._adopt(layout if has_kinds else replace(layout, kinds=(Kind.TRAINED,) * len(weights)), b"", 0, weights)
 
-    def receive_shared(self, shared: Weights) -> None:
-        """Take the shared arrays of a new round."""
+    def receive_shared(self, shared: Weights, zeros: Collection[int] = ()) -> None:
+        """Take the shared arrays of a new round. The arrays at the positions `zeros` were left out, and hold zeros."""
+        if zeros:
+            sent, forms = list(reversed(shared)), self.layout.shared_forms
+            shared = [np.zeros(form.shape, form.dtype) if at in zeros else sent.pop() for at, form in enumerate(forms)]
         everything = len(self.layout.shared) == len(self.layout.forms)
         self.weights = list(shared) if everything else self.layout.merge(shared, self.weights)
+
+    def reuse_shared(self, shared_hash: bytes) -> bool:
+        """Take the present shared arrays for a new round if they have this hash, and return whether they have."""
+        if not self.weights or digest(shared := self.layout.pick(self.weights)) != shared_hash:
+            return False
+        self.receive_shared([each.copy() for each in shared])  # fit may overwrite the arrays of `local_weights`
+        return True
 
     def copy(self) -> list[Array]:
         """Return arrays that the user's code may change."""

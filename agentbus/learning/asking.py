@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
-from functools import cache
+from functools import cache, cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders, NotConnected, Refused
-from ._layout import Kind, Layout
+from ._layout import Kind, Layout, digest
 from .codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
 from .freight import PIECE, Depot
 from .model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
@@ -49,17 +49,28 @@ class Heard(NamedTuple):
 
 
 class _Parcel:
-    """Arrays for the learners. They are packed when the first learner needs them."""
+    """Arrays for the learners. They are packed when the first learner needs them.
 
-    def __init__(self, depot: Depot, weights: Weights) -> None:
+    Args:
+        sparse: whether to leave out arrays of zeros, such as half of a new LoRA adapter. The learner needs the layout.
+    """
+
+    def __init__(self, depot: Depot, weights: Weights, *, sparse: bool = False) -> None:
         self._depot = depot
-        self._weights = weights
+        self._all = weights
+        self._zeros = {place for place, each in enumerate(weights) if sparse and not each.any()}
+        self._weights = [each for place, each in enumerate(weights) if place not in self._zeros]
         self._freight: Freight | None = None
-        self.large = sum(each.nbytes for each in weights) > PIECE
+        self.large = sum(each.nbytes for each in self._weights) > PIECE
+
+    @cached_property
+    def hash(self) -> bytes:
+        """The hash of the arrays."""
+        return digest(self._all)
 
     def added_to(self, request: LearnRequest) -> LearnRequest:
         """Return a copy of the request with the arrays, or with the place where a learner fetches them."""
-        full = LearnRequest(weights=from_weights(self._weights))
+        full = LearnRequest(weights=from_weights(self._weights), zero_arrays=sorted(self._zeros))
         full.MergeFrom(request)
         if self.large:
             self._freight = self._freight or self._depot.offer(packed(self._weights))
@@ -121,7 +132,7 @@ class Asker:
             self._layout, self._set_up, self._have = layout, _set_up(self._about, layout, frozen_hash), {}
         self._whole = self._shared = _Parcel(self._depot, weights)
         if len(layout.shared) < len(weights):
-            self._shared = _Parcel(self._depot, layout.pick(weights))
+            self._shared = _Parcel(self._depot, layout.pick(weights), sparse=True)
 
     def close(self) -> None:
         """Keeps no weights for learners any more."""
@@ -228,7 +239,10 @@ class Asker:
         version, have = question.bare.version, self._have.get(name)
         # A busy learner needs no large weights, and a new learner needs the layout first.
         bare_first = have == version or question.large or (have is None and bool(question.bare.layout_key))
-        reply = await request(question.bare if bare_first else question.full(), step)
+        # A new learner of a fine-tuning often has the shared arrays, from its own model or from an earlier call.
+        may_have = have is None and bool(question.bare.layout_key and self._layout.frozen)
+        bare = _with_hash(question.bare, self._shared.hash) if may_have else question.bare
+        reply = await request(bare if bare_first else question.full(), step)
         if reply.lacks_layout:
             prepared = await request(self._set_up)
             if prepared.other_frozen_arrays:
@@ -239,6 +253,8 @@ class Asker:
                 )
             if prepared.lacks_weights:
                 await request(self._whole.added_to(self._set_up))
+            if may_have:
+                reply = await request(bare, step)
         if reply.lacks_layout or reply.lacks_weights:
             reply = await request(question.full(), step)
         if reply.lacks_layout:
@@ -276,6 +292,12 @@ def _with(request: LearnRequest, step: bytes) -> LearnRequest:
     own = LearnRequest()
     own.CopyFrom(request)
     own.step = step
+    return own
+
+
+def _with_hash(request: LearnRequest, shared_hash: bytes) -> LearnRequest:
+    own = LearnRequest(shared_hash=shared_hash)
+    own.MergeFrom(request)
     return own
 
 

@@ -100,7 +100,9 @@ class Desk:
             return LearnReply(lacks_layout=True)
         current = self._version == (request.run, request.version) and request.layout_key == self._model.key
         if computes and not has_weights and not current:
-            return LearnReply(lacks_weights=True)
+            if not (request.shared_hash and await ctx.work(self._model.reuse_shared, request.shared_hash)):
+                return LearnReply(lacks_weights=True)
+            self._hold(request)
         self._asked, self._ended, self._reply = asked, asyncio.Event(), None
         ended, unwanted = self._ended, False
         plan = Plan(to_plan(request.plan), request.round, lambda: unwanted)
@@ -115,6 +117,10 @@ class Desk:
         finally:
             unwanted = True  # if the coordinator has left: a thread can't be interrupted
             ended.set()
+
+    def _hold(self, request: LearnRequest) -> None:
+        """Record that the local model has the weights that this request is about."""
+        self._version, self._saved_run = (request.run, request.version), (request.training, request.saved_run)
 
     def _check_privacy(self, request: LearnRequest, name: str) -> None:
         """Refuse a request that uses the learner's data with less privacy than the learner requires."""
@@ -195,10 +201,10 @@ class Desk:
         if request.HasField("weights"):
             self._saved_run = (0, 0)
             if request.layout_key:
-                self._model.receive_shared(to_weights(request.weights, came))
+                self._model.receive_shared(to_weights(request.weights, came), set(request.zero_arrays))
             else:
                 self._model.receive_whole(to_weights(request.weights, came), has_kinds=bool(request.training))
-            self._version, self._saved_run = (request.run, request.version), (request.training, request.saved_run)
+            self._hold(request)
         return {EVALUATE: self._evaluate, HIDE: self._hide, FIT: self._fit}[request.kind](request, plan, name)
 
     def _train(self, request: LearnRequest, plan: Plan) -> _Trained:

@@ -16,7 +16,7 @@ from ..given import count as whole_number
 from ..runtime.node import Node
 from ..subjects import check_name
 from ._identity import Identity, setting
-from ._layout import Layout
+from ._layout import Layout, check_finite
 from ._participants import Participants, Settings
 from ._resuming import Checkpoints
 from ._saved_runs import described
@@ -34,7 +34,7 @@ from .round import Terms
 from .rules import Rule, mean
 from .servers import ServerRule, optimize
 from .standby import Post
-from .weights import Array, Weights, arrays, fault, forms
+from .weights import Array, Weights, arrays
 
 
 class Federation:
@@ -82,8 +82,7 @@ class Federation:
         self.name = check_name(name, "federation")
         self._node = node
         weights = [each.copy() for each in arrays(start, "start")]
-        if fault(weights, forms(weights)):
-            raise ConfigurationError("start: some of the weights are not finite: begin with numbers")
+        check_finite(start)
         _check(enough, sample, grace_s, deadline_s)
         if isinstance(rule, Noise) and privacy is None:
             rule, privacy = None, rule

@@ -4,8 +4,10 @@ import numpy as np
 import pytest
 
 from agentbus import Node, rpc
+from agentbus.errors import ConfigurationError
 from agentbus.learning import (
     Federation,
+    Gossip,
     NamedWeights,
     Update,
     clipped,
@@ -17,6 +19,8 @@ from agentbus.learning import (
     top_k,
 )
 from agentbus.learning.codec import LearnerHere, LearnersQuery
+from bench.broker import nats_server
+from bench.traffic_meter import metered
 
 from .toys import Adds, interrupt, numbers, simulate
 
@@ -134,6 +138,51 @@ async def test_frozen_arrays_do_not_travel_and_are_saved_once(size, url, monkeyp
             if done.number == 1:
                 sent.clear()
         assert sum(sent) < 20_000
+
+
+def adapter(size, seed):
+    """A new LoRA adapter: one matrix is random, and the other one holds zeros."""
+    down = np.random.default_rng(seed).random(size, "f4")
+    return NamedWeights({"base": np.ones(4, "f4"), "down": down, "up": np.zeros(size, "f4")}, frozen=["base"])
+
+
+class Adapts(Owns):
+    """Trains the arrays of `local_weights` in place."""
+
+    def fit(self, weights, plan):
+        for own, given in zip(self.own[1:], weights[1:], strict=True):
+            own[:] = given + 1
+        return Update(self.own)
+
+    def evaluate(self, weights, plan):
+        return {"up": weights[2][0]}
+
+
+@pytest.mark.parametrize("size", [20_000, 400_000])
+@pytest.mark.parametrize(("seed", "limit"), [(0, 2.2), (1, 2.7)], ids=["equal start", "other start"])
+async def test_first_round_of_a_call_moves_less_than_three_times_the_trained_bytes(size, seed, limit):
+    learners = {"a": Adapts(adapter(size, seed))}
+    async with nats_server() as url, metered(url) as meter, Node(meter.url, agents=learners), Node(url) as node:
+        federation = Federation(node, adapter(size, 0), name="toys", enough=1)
+        for call in (1, 2):
+            before = meter.total
+            (done,) = [done async for done in federation.rounds(1)]
+            assert done.evaluation["up"] == call
+            assert 2 < (meter.total - before) / (8 * size) < limit
+    assert federation.weights[1] == pytest.approx(adapter(size, 0)[1] + 2)
+
+
+@pytest.mark.parametrize("options", [{}, {"compress": top_k(1.0)}, {"privacy": noise(0.0, clip=10.0)}])
+def test_learner_that_trains_its_equal_start_in_place_delivers_its_change(options):
+    _, weights = train({"a": Adapts(adapter(4, 0))}, 1, adapter(4, 0), **options)
+    assert weights[2] == pytest.approx(np.ones(4))
+
+
+@pytest.mark.parametrize("create", [Federation, lambda _, start: Gossip(Tunes(), start, rounds=1)])
+def test_start_with_an_infinite_buffer_is_refused_by_name(create):
+    start = NamedWeights({"head": np.zeros(2), "mask": np.array([0.0, -np.inf])}, statistics=["mask"])
+    with pytest.raises(ConfigurationError, match=r"in the array 'mask'.*persistent=False"):
+        create(None, start)
 
 
 @pytest.mark.parametrize("size", [4, 400_000])

@@ -13,9 +13,9 @@ from ...agents.context import Context
 from ...agents.supervision import Supervision
 from ...errors import Closed, ConfigurationError
 from ...subjects import check_name
-from .._layout import Layout
+from .._layout import Layout, check_finite
 from ..model import Done
-from ..weights import Array, Weights, arrays, fault, forms
+from ..weights import Array, Weights, arrays
 from ._shared_model import check_size, hash_array
 from .codec import LearnerState, LearnerStateQuery, ModelShare
 from .course import LOOK_S, Course, Task
@@ -73,8 +73,7 @@ class Gossip(Agent):
                 "clear. Use a Federation with privacy=."
             )
         first = [each.copy() for each in arrays(start, "start")]
-        if fault(first, forms(first)):
-            raise ConfigurationError("start: some of the weights are not finite: begin with numbers")
+        check_finite(start)
         layout = _layout(start, learner)
         check_size(layout.vector(first), layout)
         federation = check_name(learner.federation if name is None else name, "federation")

@@ -76,7 +76,7 @@ class PrivacyOffer(_message.Message):
     def __init__(self, scheme: _Optional[str] = ..., threshold: _Optional[int] = ..., sigma: _Optional[float] = ..., clip: _Optional[float] = ...) -> None: ...
 
 class LearnRequest(_message.Message):
-    __slots__ = ("federation", "run", "round", "kind", "plan", "version", "weights", "compression", "scheme", "step", "fits", "freight", "training", "saved_run", "layout_key", "layout", "frozen_hash", "offer", "two_sums")
+    __slots__ = ("federation", "run", "round", "kind", "plan", "version", "weights", "compression", "scheme", "step", "fits", "freight", "training", "saved_run", "layout_key", "layout", "frozen_hash", "offer", "two_sums", "shared_hash", "zero_arrays")
     FEDERATION_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
@@ -96,6 +96,8 @@ class LearnRequest(_message.Message):
     FROZEN_HASH_FIELD_NUMBER: _ClassVar[int]
     OFFER_FIELD_NUMBER: _ClassVar[int]
     TWO_SUMS_FIELD_NUMBER: _ClassVar[int]
+    SHARED_HASH_FIELD_NUMBER: _ClassVar[int]
+    ZERO_ARRAYS_FIELD_NUMBER: _ClassVar[int]
     federation: str
     run: int
     round: int
@@ -115,7 +117,9 @@ class LearnRequest(_message.Message):
     frozen_hash: bytes
     offer: PrivacyOffer
     two_sums: bool
-    def __init__(self, federation: _Optional[str] = ..., run: _Optional[int] = ..., round: _Optional[int] = ..., kind: _Optional[_Union[LearnKind, str]] = ..., plan: _Optional[str] = ..., version: _Optional[int] = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., compression: _Optional[str] = ..., scheme: _Optional[str] = ..., step: _Optional[bytes] = ..., fits: bool = ..., freight: _Optional[_Union[Freight, _Mapping]] = ..., training: _Optional[int] = ..., saved_run: _Optional[int] = ..., layout_key: _Optional[bytes] = ..., layout: _Optional[str] = ..., frozen_hash: _Optional[bytes] = ..., offer: _Optional[_Union[PrivacyOffer, _Mapping]] = ..., two_sums: bool = ...) -> None: ...
+    shared_hash: bytes
+    zero_arrays: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, federation: _Optional[str] = ..., run: _Optional[int] = ..., round: _Optional[int] = ..., kind: _Optional[_Union[LearnKind, str]] = ..., plan: _Optional[str] = ..., version: _Optional[int] = ..., weights: _Optional[_Union[ModelWeights, _Mapping]] = ..., compression: _Optional[str] = ..., scheme: _Optional[str] = ..., step: _Optional[bytes] = ..., fits: bool = ..., freight: _Optional[_Union[Freight, _Mapping]] = ..., training: _Optional[int] = ..., saved_run: _Optional[int] = ..., layout_key: _Optional[bytes] = ..., layout: _Optional[str] = ..., frozen_hash: _Optional[bytes] = ..., offer: _Optional[_Union[PrivacyOffer, _Mapping]] = ..., two_sums: bool = ..., shared_hash: _Optional[bytes] = ..., zero_arrays: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class LearnReply(_message.Message):
     __slots__ = ("lacks_weights", "weights", "change", "samples", "metrics", "step", "freight", "lacks_layout", "thawed", "layout", "version", "other_frozen_arrays")
