@@ -67,6 +67,8 @@ class Checkpoints:
         if not training.joined and model.identity.start_hash != training.start.identity.start_hash:
             self._log.warning("the start weights differ from the saved run's, which continues with its own weights")
         await self._load_account(model.identity.training)
+        if training.is_foreign(record):
+            await self._replace_foreign()
         later = self._relate(record) is Relation.LATER
         if later and not self._stage.place:
             self._log.warning(
@@ -121,6 +123,18 @@ class Checkpoints:
         # The divisor belongs to the settings, which may change as long as no round is saved.
         changed = record.identity is not None and record.identity.settings != self._before.identity.settings
         self._training.account = replace(found, learners=0) if changed else found
+
+    async def _replace_foreign(self) -> None:
+        """Prepare to overwrite the interrupted run of another training. The models that it has released still count."""
+        training, record = self._training, self._post.record
+        training.stored_frozen = (0, b"")
+        if record.has_progress:
+            self._log.warning(
+                "replaces an interrupted run that another start of this program has begun", after=record.number
+            )
+        if training.account is not None and record.account is not None:
+            for release in (await self._post.account(record.account)).releases:
+                training.account = training.account.plus(release)
 
     async def _repair(self) -> None:
         """Replace a record whose weights were lost with their machine."""

@@ -128,18 +128,30 @@ class Training:
             shapes = shape_difference(record.forms[: record.weights], self.start.layout.forms)
             self._refuse(record, [shapes, _too_few_rounds(stage, record.number)])
             return Relation.SAME
-        if self.joined not in (0, saved.training):
-            if record.finished:
-                return Relation.UNRELATED
-            self._refuse(record, ["another program has started that run since this program's last call of rounds"])
+        if self.is_foreign(record):
+            # A copy of this program that starts between two calls finds a finished run, and begins its own training.
+            if not record.finished:
+                self._refuse(record, self._program_differences(stage, saved))
+            return Relation.UNRELATED
         if saved.call_count <= stage.place:
             return Relation.UNRELATED if record.finished else Relation.SAME  # a loop was left, and the plan changes
         self._compare(stage, record, saved)
         return Relation.LATER if saved.call_count > stage.place + 1 else Relation.SAME
 
+    def is_foreign(self, record: Record) -> bool:
+        """Return whether a record belongs to a training other than the one that this federation has joined."""
+        return record.identity is not None and self.joined not in (0, record.training)
+
+    def _program_differences(self, stage: Stage, saved: Identity) -> list[str]:
+        """Compare the settings, and the plans of all calls that both trainings have reached."""
+        own = self.model.identity.with_call(stage.place, stage.call)
+        pairs = ((saved.call(place), call) for place, call in enumerate(own.calls, own.call_count - len(own.calls)))
+        plans = (plan_difference(theirs, ours) for theirs, ours in pairs if theirs)
+        return [*setting_differences(saved, self.start.identity), next(filter(None, plans), "")]
+
     def check_stand_by(self, stage: Stage, record: Record) -> None:
         """Compare this call with a living coordinator's run, even if that run has not completed a round yet."""
-        if record.identity is not None and not record.finished:
+        if record.identity is not None and not record.finished and not self.is_foreign(record):
             self._compare(stage, record, record.identity)
 
     def _compare(self, stage: Stage, record: Record, saved: Identity) -> None:

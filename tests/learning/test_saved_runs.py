@@ -211,6 +211,53 @@ def test_later_call_does_not_take_the_result_of_another_federation_object():
     assert simulate({"a": Steps(1)}, work) == ([1, 2], 4.0)
 
 
+@pytest.mark.parametrize("dies", [False, True])
+def test_copy_that_starts_between_two_calls_does_not_stop_the_program(dies):
+    async def work(sim, node):
+        federation = toys(node, enough=1)
+        await numbers(federation, 3, step=100)
+        copy = asyncio.create_task(three_calls(toys(await sim.node("other"), enough=1)))
+        await sim.sleep(2.0)
+        async with Post(node, "toys") as post:
+            record = await post.newest()
+        assert (record.has_progress, record.finished, record.identity.call_count) == (True, False, 1)
+        if dies:
+            sim.crash("other")
+        rounds = [await numbers(federation, 3, step=step) for step in (10, 1)]
+        return rounds, federation.weights[0][0], await asyncio.gather(copy, return_exceptions=True)
+
+    rounds, weight, (copied,) = simulate({"a": Steps(1, takes_s=0.9)}, work)
+    assert (rounds, weight) == ([[1, 2, 3]] * 2, 333)
+    assert dies or copied == ([[1, 2, 3]] * 3, 333)
+
+
+def test_later_call_counts_the_models_of_the_interrupted_copy_that_it_replaces():
+    async def work(_, node):
+        federation = toys(node, privacy=noise(4))
+        await numbers(federation, 2, rate=1)
+        await interrupt(toys(node, privacy=noise(4)), 2, after=1, rate=1)
+        assert await numbers(federation, 2, rate=2) == [1, 2]
+        return federation.epsilon(4), toys(node, privacy=noise(4)).epsilon(5)
+
+    logged = []
+    spent, five_rounds = simulate(pair(), work, logged=logged)
+    assert spent == pytest.approx(five_rounds)
+    assert sum("replaces an interrupted run" in each for each in logged) == 1
+
+
+@pytest.mark.parametrize(("options", "rate", "text"), [({"rule": median()}, 1, "rule=median"), ({}, 7, "rate=7")])
+def test_later_call_keeps_the_interrupted_run_of_another_program(options, rate, text):
+    async def work(_, node):
+        federation = toys(node)
+        await numbers(federation, 2, rate=1)
+        await interrupt(toys(node, **options), 2, after=1, rate=rate)
+        with pytest.raises(ConfigurationError, match=text):
+            await numbers(federation, 2, rate=2)
+        return await numbers(toys(node, **options), 2, rate=rate)
+
+    assert simulate(pair(), work) == [2]
+
+
 @pytest.mark.parametrize("server", [momentum(0.9), adam(0.1)])
 def test_server_optimizer_keeps_its_state_between_calls(server):
     async def work(_, node):

@@ -212,7 +212,7 @@ class Post:
             return mine
 
     async def _restored(self, record: Record) -> Saved | None:
-        if not record.number and not record.forms:
+        if (not record.number and not record.forms) or self._relate(record) is Relation.UNRELATED:
             return None
         try:
             data = await self._records.patiently(lambda: self._large.get(record))
