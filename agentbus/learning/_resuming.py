@@ -13,7 +13,6 @@ from ._identity import Identity
 from ._training import Model, Stage, Training
 from .privacy._account import Account, latest
 from .standby import Post, Saved
-from .standby.model import Relation
 from .weights import Array
 
 if TYPE_CHECKING:
@@ -45,6 +44,7 @@ class Checkpoints:
         self._log = log
         self._new_id = new_id
         self._before = training.model
+        self._ahead = training.is_ahead(stage)
         self._relate = partial(training.relate, stage)
 
     async def resume(self) -> bool:
@@ -67,9 +67,7 @@ class Checkpoints:
         if not training.joined and model.identity.start_hash != training.start.identity.start_hash:
             self._log.warning("the start weights differ from the saved run's, which continues with its own weights")
         await self._load_account(model.identity.training)
-        if training.is_foreign(record):
-            await self._replace_foreign()
-        later = self._relate(record) is Relation.LATER
+        later = model.identity.call_count > self._stage.place + 1
         if later and not self._stage.place:
             self._log.warning(
                 "skips the calls of rounds that the saved run has completed", calls=model.identity.call_count - 1
@@ -77,6 +75,8 @@ class Checkpoints:
         if later or record.finished:
             training.advance(self._stage, model, ended=True)
             return False
+        if training.is_foreign(record):
+            await self._replace_foreign()
         call = self._stage.call._replace(rounds=model.number)  # it is new if the last call has left its loop
         model = replace(model, identity=model.identity.with_call(self._stage.place, call))
         training.claim(model)
@@ -91,8 +91,8 @@ class Checkpoints:
 
     async def _load(self, saved: Saved | None) -> Model:
         """Return the model that the call starts with. Raises `ContentNotFound` if its frozen arrays are lost."""
-        if saved is None:
-            return self._fresh()
+        if saved is None:  # another training may have overwritten the run that an earlier call has loaded
+            return self._before if self._ahead else self._fresh()
         if saved.identity is None:
             return self._training.upgraded(saved, self._fresh())
         model = await self._with_frozen(saved)

@@ -109,6 +109,10 @@ class Training:
             return Stage(0, call, rounds)
         return Stage(last.place + (self._ended or last.call.plan_hash != call.plan_hash), call, rounds)
 
+    def is_ahead(self, stage: Stage) -> bool:
+        """Return whether an earlier call has loaded a saved model that already includes rounds of this call."""
+        return self._ended and self.model.identity.call_count > stage.place
+
     def claim(self, model: Model) -> None:
         """Take the model with which this coordinator starts to work."""
         self.model, self._written = model, (model.identity.training, model.identity.call_count)

@@ -231,6 +231,20 @@ def test_copy_that_starts_between_two_calls_does_not_stop_the_program(dies):
     assert dies or copied == ([[1, 2, 3]] * 3, 333)
 
 
+@pytest.mark.parametrize(("steps", "expected"), [((100,), [[2, 3], [1, 2, 3]]), ((100, 10), [[], [2, 3]])])
+def test_rounds_that_a_skipped_call_has_loaded_are_not_repeated_if_their_run_is_replaced(steps, expected):
+    async def work(_, node):
+        first, second = toys(node), toys(node)
+        for step in steps:
+            await numbers(first, 3, step=step)
+        await interrupt(first, 3, after=1, step=steps[-1] // 10)
+        assert await numbers(second, 3, step=100) == []
+        await interrupt(toys(node, restart=True), 3, after=1, step=100)
+        return [await numbers(second, 3, step=step) for step in (10, 1)], second.weights[0][0]
+
+    assert simulate({"a": Steps(1)}, work) == (expected, 333)
+
+
 def test_later_call_counts_the_models_of_the_interrupted_copy_that_it_replaces():
     async def work(_, node):
         federation = toys(node, privacy=noise(4))
