@@ -41,7 +41,8 @@ def names(given: Iterable[str]) -> tuple[str, ...]:
 
 def is_time(seconds: float) -> bool:
     """Whether a duration is a time by mistake: seconds or milliseconds since 1970."""
-    return any(_TIMES_S[0] < seconds / unit < _TIMES_S[1] for unit in (1, 1000))
+    first, last = _TIMES_S
+    return first < seconds < last or first < seconds / 1000 < last
 
 
 def check_duration(name: str, seconds: float) -> None:

@@ -62,9 +62,11 @@ def names_of(to: object) -> list[str] | None:
 def limits_of(idle_s: float | None, timeout_s: float | None) -> tuple[float, float]:
     """Both limits; infinite where there is none. Raises `ConfigurationError`."""
     for name, seconds in (("idle_s", idle_s), ("timeout_s", timeout_s)):
-        if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):
+        if seconds is None:
+            continue
+        if not (is_number(seconds) and 0 < seconds < inf):
             raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0, or leave it out")
-        check_duration(name, seconds or 0.0)
+        check_duration(name, seconds)
     return inf if idle_s is None else idle_s, inf if timeout_s is None else timeout_s
 
 

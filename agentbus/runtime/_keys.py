@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from ..agents.capabilities import locks
@@ -80,12 +81,14 @@ class NodeKeys:
         hash(key)
         return (key,)  # None is a key, too
 
-    def next(self, handling: Handling, key_of: KeyOf) -> Taken | None:
-        """The next request for a task whose last request has ended; None if there is none."""
-        return self.turns.next(handling.task, key_of)
+    def taker(self, handling: Handling, key_of: KeyOf) -> Callable[[], Taken | None]:
+        """A function that a task calls when its last request has ended. It returns the next request, or None."""
+        return partial(self.turns.next, handling.task, key_of)
 
     def ended(self, handling: Handling, request: Taken, *, failed: bool) -> None:
         """Called when a handler has returned, or has `failed` by an exception or a cancellation."""
+        if not self._workplaces.by_agent:
+            return
         threads = self._left_behind(request, failed)
         if threads is not None:
             key = self.turns.key_of(handling.task)
@@ -156,11 +159,14 @@ class RealmKeys(NodeKeys):
     def normalize(self, key: object) -> Hashable:
         return self._locks.name_of(key)
 
-    def next(self, handling: Handling, key_of: KeyOf) -> Taken | None:
+    def taker(self, handling: Handling, key_of: KeyOf) -> Callable[[], Taken | None]:
+        return partial(self._next, handling, key_of)
+
+    def _next(self, handling: Handling, key_of: KeyOf) -> Taken | None:
         while True:
             if (skipped := self._admitted.get(self.turns.key_of(handling.task))) is not None:
                 skipped.finish()  # its handler was not called
-            taken = super().next(handling, key_of)
+            taken = self.turns.next(handling.task, key_of)
             if taken is None:
                 return None
             turn = self._admitted.get(self.turns.key_of(handling.task))

@@ -161,9 +161,10 @@ class RequestWorker(Worker):
         start = now = time()
         clean, unchanged = context.copy(), self.contexts.unchanged
         mailbox, keys, speaks = self.mailbox, self.keys, self.spec.parts
+        take_keyed = keys.taker(handling, self._key_of) if keys is not None else None
         next_turns = NextTurns(self) if host.port.bus.within_process else None
         while host.running:
-            taken = keys.next(handling, self._key_of) if keys is not None else mailbox.take() if mailbox.size else None
+            taken = take_keyed() if take_keyed is not None else mailbox.take() if mailbox.size else None
             if taken is None:
                 if next_turns is None or not await next_turns:
                     return

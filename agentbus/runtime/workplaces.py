@@ -14,27 +14,30 @@ class Workplaces:
 
     Args:
         bus: the node's: see `Bus.shared`.
+
+    Attributes:
+        by_agent: the workplaces of the agents that have used `Context.work`.
     """
 
     def __init__(self, bus: Any) -> None:
         self._bus = bus
-        self._by_agent: dict[str, Workplace] = {}
+        self.by_agent: dict[str, Workplace] = {}
 
     def of(self, agent: str) -> Workplace:
         """The workplace of the agent of that name."""
-        found = self._by_agent.get(agent)
+        found = self.by_agent.get(agent)
         if found is None:
             from .computing import Workplace
 
-            found = self._by_agent[agent] = Workplace(agent, self._bus.loop)
+            found = self.by_agent[agent] = Workplace(agent, self._bus.loop)
         return found
 
     def running(self, agent: str) -> list[RunningCall]:
         """The functions that run for that agent now."""
-        found = self._by_agent.get(agent)
+        found = self.by_agent.get(agent)
         return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
 
     def close(self, agent: str) -> None:
         """Ends what that agent keeps without need, if it has ever computed."""
-        if agent in self._by_agent:
-            self._by_agent[agent].close()
+        if agent in self.by_agent:
+            self.by_agent[agent].close()
