@@ -3,6 +3,8 @@
 import asyncio
 import time
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 from enum import StrEnum
 from itertools import count
 from uuid import UUID
@@ -263,9 +265,15 @@ def test_equal_keys_have_one_spelling_and_different_keys_have_two():
     class Name(StrEnum):
         ANN = "ann"
 
-    assert len({_canonical(key) for key in (1, 1.0, True)}) == 1
+    assert len({_canonical(key) for key in (1, 1.0, True, Decimal("1.00"))}) == 1
+    assert _canonical(Decimal("1.50")) == _canonical(1.5)
+    assert _canonical(Decimal("-0e5000")) == _canonical(0)
+    noon = datetime(2026, 1, 31, 12, tzinfo=UTC)
+    assert _canonical(noon) == _canonical(noon.astimezone(timezone(timedelta(hours=5))))
     assert _canonical(Name.ANN) == _canonical("ann")
     different = [1, "1", b"1", 1.5, None, "None", (1, 2), ((1,), 2), ("1,2",), (), UUID(int=1), "\ud800"]
+    different += [noon, noon.replace(tzinfo=None), noon.date(), "2026-01-31", 0.1, Decimal("0.1"), float("inf")]
+    different += [Decimal("1e999999999"), Decimal(f"0.{'3' * 40}"), Decimal(f"0.{'3' * 41}")]
     assert len({_canonical(key) for key in different}) == len(different)
 
 

@@ -12,6 +12,8 @@ import hashlib
 import numbers
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
+from datetime import UTC, date, datetime
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from functools import partial
 from itertools import count
@@ -44,6 +46,8 @@ UNAVAILABLE_S = 15.0
 RELEASED_S = 2.0
 """Seconds for which the entry of a released lock stays in the bucket."""
 _NO_REVISION = 1 << 62
+_MAX_DIGITS = 1000  # a request must not make the node write out a number such as 1e999999999
+_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
 class RealmLocks:
@@ -219,8 +223,12 @@ def _canonical(key: object) -> str:
             return f"bytes:{key.hex()}"
         case numbers.Integral():
             return str(int(key))
-        case float():
-            return str(int(key)) if key.is_integer() else key.hex()
+        case float() | Decimal():
+            return _canonical_number(Decimal(key))
+        case datetime() if key.utcoffset() is not None:
+            return f"time:{key - datetime.min.replace(tzinfo=UTC)}"
+        case date():
+            return f"date:{key.isoformat()}"
         case None | UUID():
             return str(key)
         case Enum():
@@ -230,5 +238,14 @@ def _canonical(key: object) -> str:
         case _:
             raise TypeError(
                 f'with key_scope="realm", a key cannot have the type {type(key).__name__}. Return a string, bytes, '
-                "a number, a UUID, or a tuple of these from key=."
+                "a number, a UUID, a date, or a tuple of these from key=."
             )
+
+
+def _canonical_number(number: Decimal) -> str:
+    """Spells a whole number as an `int` is spelled, and any other number without trailing zeros."""
+    if not number.is_finite():
+        return str(number)
+    if number.is_zero() or (number.adjusted() < _MAX_DIGITS and number == number.to_integral_value()):
+        return str(int(number))
+    return str(number.normalize(_EXACT))
