@@ -85,6 +85,8 @@ def _bytes(value: Any) -> bytes:
 def _bool(value: Any) -> bool:
     if isinstance(value, bool) or getattr(value, "dtype", None) == "bool":  # numpy has its own type
         return bool(value)
+    if isinstance(value, int) and value in (0, 1):  # SQLite and MySQL have no boolean type
+        return bool(value)
     raise unexpected("true or false", value)
 
 

@@ -224,6 +224,7 @@ def test_from_dict_reads_times(given):
         ({"cents": 2**63}, "Order.cents: 9223372036854775808 is outside"),
         ({"cents": "1e999999999"}, "Order.cents: .* is outside"),
         ({"weight": "heavy"}, "Order.weight: expected a number"),
+        ({"gift": 2}, "Order.gift: expected true or false"),
         ({"gift": "false"}, "Order.gift: expected true or false"),
         ({"order_id": 5}, "Order.order_id: expected a string"),
         ({"order_id": "\ud800"}, "Order.order_id: .* surrogate"),
@@ -260,3 +261,11 @@ def test_conversion_works_with_the_pure_python_protobuf():
     environment = os.environ | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=False)
     assert done.stdout == "True\n", done.stderr
+
+
+@pytest.mark.parametrize("gift", [False, True])
+def test_from_dict_reads_the_boolean_of_a_sqlite_row(gift):
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        row = database.execute("SELECT ? AS gift", [gift]).fetchone()
+    assert from_dict(Order, row).gift is gift
