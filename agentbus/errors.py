@@ -83,6 +83,9 @@ def said(error: BaseException) -> str:
         text = str(error)
     except Exception as second:
         return f"({type(error).__name__}.__str__ raised {type(second).__name__})"
+    if isinstance(error, BaseExceptionGroup):  # its own text only counts the exceptions
+        members: Sequence[BaseException] = getattr(error, "exceptions", ())[:3]  # pyright: ignore[reportUnknownArgumentType]
+        return f"{text}: {'; '.join(f'{type(member).__name__}: {said(member)}' for member in members)}"
     forgotten = isinstance(error, (AttributeError, TypeError)) and "'coroutine'" in text
     return f"{text}: write `await` before the call" if forgotten else text
 

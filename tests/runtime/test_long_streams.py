@@ -281,3 +281,18 @@ def test_short_waits_and_waits_for_a_key_are_not_blamed_on_concurrency():
         assert not logged(sim, "`concurrency`")
 
     Simulation(seed=1).run(scenario)
+
+
+async def test_the_error_of_a_task_group_names_the_exception_of_its_task():
+    async def fail():
+        raise OSError("the feed is down")
+
+    async def generate():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+            yield 1
+
+    async with Node("memory://group", agents=[writer(generate)]) as node:
+        with pytest.raises(HandlerFailed, match="OSError: the feed is down"):
+            async with stream(node) as reply:
+                _ = [number async for number in reply]
