@@ -75,6 +75,8 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding
     from agentbus.security.realm.pushing import OPERATOR_NODE, connect_as
 
     logs.configure("error")
+    if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
+        folder /= "realm"  # the data folder of `agentbus server --secure`
     realm, now_s = RealmFolder(folder), int(time())
     name = realm.public.realm
     push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
@@ -131,8 +133,14 @@ async def _check_nodes(link: Link, realm: str, timeout_s: float) -> AsyncIterato
     except Unauthorized:
         yield _not_permitted("The versions of the nodes", "$SRV.PING", realm_folder=False)
         return
-    agents = [each for each in read_services(answers, ()) if (each.framework, each.realm) == ("agentbus", realm)]
-    for node, version in sorted({(each.node, each.framework_version) for each in agents}):
+    services = list(read_services(answers, ()))
+    agents = [each for each in services if (each.framework, each.realm) == ("agentbus", realm)]
+    nodes = sorted({(each.node, each.framework_version) for each in agents})
+    if not nodes:  # otherwise a mistyped realm would look healthy
+        others = sorted({each.realm for each in services if each.framework == "agentbus"})
+        elsewhere = f" Agents run in these realms: {', '.join(others)}." if others else ""
+        note(f"No agent of the realm {realm} answered, so no node was checked.{elsewhere}")
+    for node, version in nodes:
         if _numbers(version) < _numbers(__version__):
             runs = f"agentbus {version}" if version else "a version of agentbus before 0.2.0"
             yield Finding("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")

@@ -54,6 +54,7 @@ async def ls(arguments: Namespace) -> None:
 async def show(arguments: Namespace) -> None:
     """One letter, and the message in it."""
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    known.add_well_known()
     async with _node(arguments) as node:
         letter = await node.dead_letters.show(arguments.numbers[0])
         kind = type_in(letter.subject)

@@ -24,6 +24,7 @@ from .map_order import in_order
 
 MAX_DEPTH = 64
 """Messages nested deeper than that are not read."""
+_WELL_KNOWN = ("any", "duration", "empty", "field_mask", "struct", "timestamp", "wrappers")
 _NO_FIELDS: tuple[object, ...] = ([], "")
 """What protobuf's parser takes for a message without fields, and the mapping does not."""
 
@@ -59,6 +60,11 @@ class KnownTypes:
         package = import_module("agentbus.wire.v1")
         for found in iter_modules(package.__path__, f"{package.__name__}."):
             self.add_file(import_module(found.name).DESCRIPTOR, descriptor_pool.Default())
+
+    def add_well_known(self) -> None:
+        """Makes protobuf's well-known types known."""
+        for name in _WELL_KNOWN:
+            self.add_file(import_module(f"google.protobuf.{name}_pb2").DESCRIPTOR, descriptor_pool.Default())
 
     def add_set(self, content: bytes, what: str) -> None:
         """Makes a descriptor set's types known.

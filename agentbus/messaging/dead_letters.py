@@ -178,7 +178,8 @@ class DeadLetters:
             consumer = f"{durable}--{letter.subject.split('.')[2]}"
         if not consumer:
             raise ConfigurationError(
-                f"dead letter {number} is of an older version and does not say which durable name gave it up: name it"
+                f"dead letter {number} is of an older version and does not say which durable name gave it up: "
+                f"name it with `agentbus dead retry {number} --durable NAME`, or with the argument `durable`"
             )
         event = ReturnedEvent(subject=letter.subject, body=letter.body, headers=letter.headers)
         if _is_foreign(letter.body) and MESSAGE_ID not in letter.headers:

@@ -124,3 +124,11 @@ async def test_show_prints_field_names_in_a_realm_with_identities(world: World, 
         await until(lambda: node.agent_statistics("mailer").behaviors["mail"].dead_lettered == 1)
         shown = await agentbus("dead", "show", "1", "--identity", str(tmp_path / "admin.id"))
     assert shown.out.splitlines()[-1] == '{"customer": "ann"}'
+
+
+async def test_show_knows_the_well_known_types_without_a_running_agent(server: NatsServer, realm: str) -> None:
+    async with Node(server.url, realm=realm, agents=[Shop()]) as node:
+        await node.publish(StringValue(value="tea"), durable=True)
+        await until(lambda: node.agent_statistics("shop").behaviors["pack"].dead_lettered == 1)
+    shown = await agentbus("dead", "show", "1", "--url", server.url, "--realm", realm)
+    assert shown.out.splitlines()[-1] == '"tea"'

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 from structlog.testing import capture_logs
 
-from agentbus import Node, StreamLimits
+from agentbus import Agent, Node, StreamLimits
 from agentbus.messaging import stream_watch
 from agentbus.security.realm import folder, separation
 from tests.nats_server import NatsServer
@@ -126,7 +126,9 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         assert (await agentbus("realm", "push", place)).returncode == 0
         async with world.enroller(), world.node("camera") as camera:
             await camera.publish(BytesValue(value=bytes(2_000_000)), durable=True, timeout_s=60.0)
-            assert await doctor(place) == []
+            (tmp_path / "data").mkdir()
+            (tmp_path / "data/realm").symlink_to(place)  # as in the data folder of `agentbus server --secure`
+            assert await doctor(tmp_path / "data") == []
 
         world.realm.renew(int(time.time()) + 60)
         settings = world.realm.server() / "server.conf"
@@ -136,6 +138,13 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         assert finding["remedy"].startswith("Restart it")
     finally:
         world.stop()
+
+
+async def test_doctor_says_that_a_mistyped_realm_has_no_nodes(server):
+    async with Node(server.url, realm="city", agents=[Agent()]):
+        done = await agentbus("doctor", "--url", server.url, "--realm", "ctiy", "--timeout", "10")
+    assert "No agent of the realm ctiy answered, so no node was checked." in done.stderr
+    assert "Agents run in these realms: city." in done.stderr
 
 
 async def test_doctor_refuses_a_folder_together_with_a_url(tmp_path):
