@@ -1,6 +1,11 @@
 """The test that the FastAPI guide shows passes."""
 
+import asyncio
+import gc
 import runpy
+from contextlib import suppress
+
+from agentbus import Agent, Node, rpc
 
 from .test_code_blocks import ROOT, program
 
@@ -10,3 +15,42 @@ def test_the_shop_of_the_guide_passes_its_own_test(tmp_path):
     script.write_text(program(ROOT / "docs/guides/fastapi.md"))
     runpy.run_path(str(script), run_name="shop")["test_shop"](tmp_path)
     assert (tmp_path / "shop.db").exists()
+
+
+async def test_a_slow_client_that_disconnects_ends_the_handler_without_a_garbage_collection(tmp_path):
+    script = tmp_path / "shop.py"
+    script.write_text(program(ROOT / "docs/guides/fastapi.md"))
+    guide = runpy.run_path(str(script), run_name="shop")
+    stalled, ended = asyncio.Event(), asyncio.Event()
+
+    class Shop(Agent):
+        @rpc(guide["Search"], guide["Offer"])
+        async def search(self, search, ctx):
+            try:
+                while True:
+                    yield guide["Offer"](item="tea", cents=1)
+            finally:
+                ended.set()
+
+    async def send(message):
+        if message["type"] == "http.response.body":
+            for _ in range(20):  # FastAPI fills its buffers meanwhile
+                await asyncio.sleep(0)
+            stalled.set()
+            await asyncio.Event().wait()
+
+    async def receive():
+        await stalled.wait()
+        return {"type": "http.disconnect"}
+
+    app = guide["create_app"]()
+    scope = {"type": "http", "method": "GET", "path": "/offers", "query_string": b"max_cents=5", "headers": []}
+    gc.disable()
+    try:
+        async with Node("memory://slow", agents=[Shop()]) as app.state.node:
+            with suppress(ExceptionGroup):  # FastAPI may raise the error of its own closed buffer
+                await app(scope, receive, send)
+            await asyncio.wait_for(ended.wait(), 20)
+            assert stalled.is_set()
+    finally:
+        gc.enable()
