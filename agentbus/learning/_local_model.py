@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from enum import Enum, auto
+from typing import Any, cast
 
 import numpy as np
 
@@ -111,6 +112,12 @@ class LocalModel:
 
     def _adopt(self, layout: Layout, key: bytes, training: int, weights: Weights) -> None:
         self.layout, self.key, self._training, self.weights = layout, key, training, list(weights)
+
+
+def own_weights(learner: object) -> Weights | None:
+    """Return the learner's own copy of the model. A learner of version 0.1 may store data under `local_weights`."""
+    method: Any = getattr(learner, "local_weights", None)
+    return cast("Weights | None", method()) if callable(method) else None
 
 
 def _has_shapes(weights: Weights, layout: Layout) -> bool:

@@ -11,7 +11,7 @@ from ..agents.context import Context
 from ..errors import Busy, Refused
 from ..given import whole
 from ._layout import Layout
-from ._local_model import LocalModel, Need
+from ._local_model import LocalModel, Need, own_weights
 from .codec import (
     DESCRIBE,
     EVALUATE,
@@ -46,7 +46,6 @@ class Computes(Protocol):
 
     def fit(self, weights: Weights, plan: Plan) -> Update: ...
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]: ...
-    def local_weights(self) -> Weights | None: ...
 
 
 class _Trained(NamedTuple):
@@ -151,7 +150,7 @@ class Desk:
 
     async def _set_up(self, request: LearnRequest, came: Bytes, ctx: Context) -> LearnReply:
         if request.kind == DESCRIBE:
-            own = await ctx.work(self._learner.local_weights)
+            own = await ctx.work(own_weights, self._learner)
             return LearnReply(layout="" if own is None else Layout.of(own).to_json())
         need = await ctx.work(self._prepare, request, came)
         if need is Need.OTHER_FROZEN_ARRAYS:
@@ -195,7 +194,7 @@ class Desk:
         layout, key, training = Layout.from_json(request.layout), request.layout_key, request.training
         if request.HasField("weights"):
             return self._model.replace_all(layout, key, training, to_weights(request.weights, came))
-        return self._model.prepare(layout, key, request.frozen_hash, training, self._learner.local_weights)
+        return self._model.prepare(layout, key, request.frozen_hash, training, partial(own_weights, self._learner))
 
     def _work(self, request: LearnRequest, came: Bytes, plan: Plan, name: str) -> tuple[LearnReply, Bytes]:
         if request.HasField("weights"):

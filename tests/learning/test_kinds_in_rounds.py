@@ -195,6 +195,14 @@ async def test_saved_run_keeps_its_frozen_arrays_if_the_start_has_others(size, t
     assert (federation.weights[0][-1], federation.weights[1][0]) == (1.0, 4.0)
 
 
+def test_learner_may_store_its_own_data_as_local_weights():
+    learner = Tunes()
+    learner.local_weights = [np.ones(2)]
+    _, weights = train({"a": learner})
+    assert weights[1].tolist() == [3.0] * 4
+    assert Gossip(learner, [np.ones(2)], rounds=1).weights[0].tolist() == [1.0, 1.0]
+
+
 def test_restarted_learner_gets_the_frozen_arrays_again():
     async def work(sim, node):
         federation = Federation(node, model(), name="toys", enough=1)

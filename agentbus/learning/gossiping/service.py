@@ -14,6 +14,7 @@ from ...agents.supervision import Supervision
 from ...errors import Closed, ConfigurationError
 from ...subjects import check_name
 from .._layout import Layout, check_finite
+from .._local_model import own_weights
 from ..model import Done
 from ..weights import Array, Weights, arrays
 from ._shared_model import check_size, hash_array
@@ -177,6 +178,5 @@ class Gossip(Agent):
 def _layout(start: Weights, learner: Trains) -> Layout:
     """Describe the model. A plain list takes the names and kinds of the learner's own model."""
     layout = Layout.of(start)
-    local_weights = getattr(learner, "local_weights", None)
-    own = None if layout.names or local_weights is None else local_weights()
+    own = None if layout.names else own_weights(learner)
     return layout if own is None else layout.adopt(Layout.of(own))
