@@ -7,7 +7,6 @@ options; 130 after Ctrl-C, 143 after SIGTERM.
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import sys
 import tempfile
@@ -28,6 +27,7 @@ except ImportError:
 from agentbus import AgentBusError
 from agentbus.demos.interruptible import interruptible
 from agentbus.demos.selfhealing.crew import MemberFailed
+from agentbus.observability._terminal import json_text
 from agentbus.observability.logs import configure
 
 from .options import parse
@@ -74,7 +74,7 @@ def run(options: Namespace) -> int:
     report: Path = options.report.absolute()
     report.write_text(page(story), "utf-8")
     if options.json:
-        print(json.dumps({**story.as_json(), "report": str(report)}))
+        print(json_text({**story.as_json(), "report": str(report)}, ensure_ascii=True))
     else:
         show_result(console, story, report)
     return 0 if story.ok else FAILED
