@@ -2,7 +2,7 @@
 
 One line of JSON for each answer::
 
-    {"messages": [...], "model": "gpt-x", "tools": [...], "answer": [[0.31, "Hel"], [0.02, "lo"]]}
+    {"messages": [...], "model": "gpt-x", "tools": [...], "answer": [[0.31, "Hel"], [0.02, "lo"]], "format": 2}
 
 ``messages`` and ``tools`` are in OpenAI's form. Each piece of the answer has the seconds since the one before it. It is
 a text, ``{"call": [id, name, arguments]}``, ``{"usage": [asked, answered]}``, ``{"extra": [json]}``,
@@ -28,6 +28,8 @@ from .form import Form, messages_of, tools_of
 Answering: TypeAlias = Callable[[Sequence[Said], Sequence[Offer], int, Options], AsyncGenerator[Heard, None]]
 """The method `chat` of a model, with the tokens of the longest answer; 0: the model's own limit."""
 
+FORMAT = 2
+"""Lines without a format were written by agentbus 0.1, which described the same tools differently."""
 SHORTEST_KEY = 12
 """Characters. Shorter keys are no secrets: servers on one's own machine take any word."""
 LEAVING_S = 1.0
@@ -77,13 +79,13 @@ class Recorder:
                     yield piece
         except ModelFailed as error:
             note({"error": [type(error).__name__, str(error)]})
-            self._write(json.dumps({**question, "answer": answer}) + "\n")
+            self._write(json.dumps({**question, "answer": answer, "format": FORMAT}) + "\n")
             raise
         except (GeneratorExit, asyncio.CancelledError):
             note({"error": [AnswerBroken.__name__, "the reader left here when this was recorded"]}, LEAVING_S)
-            self._write(json.dumps({**question, "answer": answer}) + "\n")
+            self._write(json.dumps({**question, "answer": answer, "format": FORMAT}) + "\n")
             raise
-        self._write(json.dumps({**question, "answer": answer}) + "\n")
+        self._write(json.dumps({**question, "answer": answer, "format": FORMAT}) + "\n")
 
     def _write(self, line: str) -> None:
         if self._key:

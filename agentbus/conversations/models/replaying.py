@@ -55,15 +55,20 @@ class Replay:
         self._name = name
         self._path = str(path)
         self._recorded: dict[str, _Recorded] = {}
-        for question, answer in _load(self._path):
+        older: set[str] = set()
+        for question, answer, has_format in _load(self._path):
             if not name:
                 question["model"] = ""
-            self._recorded.setdefault(_key(question), _Recorded(question, [])).answers.append(answer)
+            self._recorded.setdefault(key := _key(question), _Recorded(question, [])).answers.append(answer)
+            older.update(() if has_format else (key,))
         self._repaired: dict[str, _Recorded] = {}
-        for recorded in self._recorded.values():
+        self._by_signatures: dict[str, _Recorded] = {}
+        for key, recorded in self._recorded.items():
             with suppress(KeyError, TypeError, AttributeError, ConfigurationError):  # such messages need no other form
-                messages = self._repair(recorded.question)
-                self._repaired.setdefault(_key({**recorded.question, "messages": messages}), recorded)
+                valid = {**recorded.question, "messages": self._repair(recorded.question)}
+                self._repaired.setdefault(_key(valid), recorded)
+                if key in older:
+                    self._by_signatures.setdefault(_signatures_key(valid), recorded)
 
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, options: Options = DEFAULTS
@@ -71,7 +76,9 @@ class Replay:
         """The recorded answer. Raises the error with which it ended, or `NotRecorded`."""
         question = question_of(self._name, said, offers, options)
         key = _key(question)
-        recorded = self._recorded.get(key) or self._repaired.get(key)
+        recorded = (
+            self._recorded.get(key) or self._repaired.get(key) or self._by_signatures.get(_signatures_key(question))
+        )
         if recorded is None:
             raise NotRecorded(f"{self._path} has no answer to this question{self._nearest(question)}")
         for pause_s, piece in recorded.next():
@@ -145,14 +152,22 @@ def _key(question: Form) -> str:
     return json.dumps(question, sort_keys=True)
 
 
-def _load(path: str) -> list[tuple[Form, Answer]]:
+def _signatures_key(question: Form) -> str:
+    """A key that has only the names of the tools and of their arguments, but not their descriptions and limits."""
+    functions = [tool["function"] for tool in question["tools"]]
+    signatures = [(each["name"], sorted(each["parameters"].get("properties", ()))) for each in functions]
+    return _key({**question, "tools": signatures})
+
+
+def _load(path: str) -> list[tuple[Form, Answer, bool]]:
+    """Each line's question and answer, and whether the line states its format."""
     try:
         text = Path(path).read_text(encoding="utf-8-sig")
     except OSError as error:
         raise ConfigurationError(f"replay={path!r}: {error.strerror}") from error
     except UnicodeDecodeError:
         raise ConfigurationError(f"replay={path!r} is not in UTF-8: save it as UTF-8") from None
-    found: list[tuple[Form, Answer]] = []
+    found: list[tuple[Form, Answer, bool]] = []
     for number, line in enumerate(text.split("\n"), 1):
         if not line.strip():
             continue
@@ -160,7 +175,8 @@ def _load(path: str) -> list[tuple[Form, Answer]]:
             entry = json.loads(line)
             question = {name: entry[name] for name in ("messages", "model", "tools")}
             question |= {"settings": entry["settings"]} if "settings" in entry else {}
-            found.append((question, [(float(pause_s), _piece(piece)) for pause_s, piece in entry["answer"]]))
+            answer: Answer = [(float(pause_s), _piece(piece)) for pause_s, piece in entry["answer"]]
+            found.append((question, answer, "format" in entry))
         except (ValueError, TypeError, KeyError) as error:
             told = f"{type(error).__name__}: {error}"
             raise ConfigurationError(f"{path}, line {number} is no recorded answer: {told}") from None

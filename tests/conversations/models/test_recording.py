@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations.chat import Call, Heard, Said, Usage
+from agentbus.conversations.chat import Call, Heard, Offer, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.errors import AnswerBroken, ConfigurationError, NotRecorded
 from agentbus.testing.simulation import Simulation
@@ -70,6 +70,28 @@ async def test_replay_gives_repeated_answers_in_order(tmp_path: Path) -> None:
     for _ in range(2):  # each node begins anew
         replay = Model(replay=file).open()
         assert [await answer(replay) for _ in "abb"] == [["a"], ["b"], ["b"]]
+
+
+async def test_replay_ignores_the_descriptions_of_tools_only_in_older_recordings(tmp_path: Path) -> None:
+    def pay(description: str, **arguments: object) -> list[Offer]:
+        return [Offer("pay", description, {"type": "object", "properties": arguments})]
+
+    async def replayed(offers: list[Offer]) -> list[Heard]:
+        return [piece async for piece in Model(replay=file).open().chat(HELLO, offers)]
+
+    file = tmp_path / "said.jsonl"
+    before = pay("Pays.\n\n:param cents: how much", cents={"type": "integer"})
+    today = pay("Pays.", cents={"type": "integer", "description": "how much", "maximum": 100})
+    assert [piece async for piece in Model(lambda *_: "paid", record=file).open().chat(HELLO, before)] == ["paid"]
+    with pytest.raises(NotRecorded, match="description"):
+        await replayed(today)
+
+    line = json.loads(file.read_text())
+    del line["format"]
+    file.write_text(json.dumps(line))
+    assert await replayed(today) == ["paid"]
+    with pytest.raises(NotRecorded):
+        await replayed(pay("Pays.", euros={"type": "integer"}))
 
 
 async def test_replay_fails_as_the_model_did(tmp_path: Path) -> None:
