@@ -80,6 +80,11 @@ class Attachments:
             raise PayloadTooLarge(f"a question has {len(attachments)} attachments. Send at most {MOST}")
         kinds = [_media_type(each) for each in attachments]
         cids = await self._ctx.step("store attachments", self._copy, attachments)
+        for cid, each in zip(cids, attachments, strict=True):
+            if cid not in self._data:  # another process has made the copy, and its store may be gone with it
+                with suppress(AgentBusError, OSError):
+                    async with asyncio.timeout(FETCH_S):
+                        self._data[cid] = each.data or await _fetched(self._ctx, each.cid)
         return tuple(map(Image, kinds, cids))
 
     async def loaded(self, said: Sequence[Said]) -> Sequence[Said]:

@@ -147,6 +147,30 @@ class LastingViewer(Viewer):
         yield await self.look(ask, ctx)
 
 
+@pytest.mark.parametrize("by_cid", [False, True])
+async def test_process_that_continues_a_turn_has_the_image_of_its_question(by_cid, tmp_path):
+    asked, desk = asyncio.Event(), Desk()
+
+    async def hang(messages, tools):
+        asked.set()
+        await asyncio.Event().wait()
+
+    class Hanging(LastingViewer):
+        model = Model(hang)
+
+    async def ask(image):
+        async with desk.ctx.stream(Ask(text="What is this?", attachments=[image]), Part, to="viewer") as parts:
+            return [part.text async for part in parts]
+
+    async with Node("memory://takeover", agents=[desk]):
+        image = Attachment(media_type="image/png", cid=await desk.ctx.content.put(PNG)) if by_cid else IMAGE
+        async with Node("memory://takeover", agents={"viewer": Hanging()}, content=tmp_path / "first", drain_s=0.01):
+            answer = asyncio.create_task(ask(image))
+            await asked.wait()
+        async with Node("memory://takeover", agents={"viewer": LastingViewer()}, content=tmp_path / "second"):
+            assert await answer == ["True"]
+
+
 @pytest.mark.parametrize("viewer", [Viewer, LastingViewer])
 async def test_only_readers_may_attach_content_and_only_the_agent_reads_its_copy(viewer, tmp_path):
     world = World(tmp_path)
