@@ -10,17 +10,20 @@ from agentbus import Agent, Node, rpc
 from .test_code_blocks import ROOT, program
 
 
+def load_guide(folder):
+    """Run the guide's code. Message types stay registered in this process, so they get a package of their own."""
+    script = folder / "shop.py"
+    script.write_text(program(ROOT / "docs/guides/fastapi.md").replace('package="shop"', 'package="fastapi_guide"'))
+    return runpy.run_path(str(script), run_name="shop")
+
+
 def test_the_shop_of_the_guide_passes_its_own_test(tmp_path):
-    script = tmp_path / "shop.py"
-    script.write_text(program(ROOT / "docs/guides/fastapi.md"))
-    runpy.run_path(str(script), run_name="shop")["test_shop"](tmp_path)
+    load_guide(tmp_path)["test_shop"](tmp_path)
     assert (tmp_path / "shop.db").exists()
 
 
 async def test_a_slow_client_that_disconnects_ends_the_handler_without_a_garbage_collection(tmp_path):
-    script = tmp_path / "shop.py"
-    script.write_text(program(ROOT / "docs/guides/fastapi.md"))
-    guide = runpy.run_path(str(script), run_name="shop")
+    guide = load_guide(tmp_path)
     stalled, ended = asyncio.Event(), asyncio.Event()
 
     class Shop(Agent):
