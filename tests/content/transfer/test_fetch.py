@@ -139,6 +139,6 @@ async def test_block_comes_before_others(url: str, tmp_path: Path) -> None:
         fetch = asker.exchange.fetch(root, port=asker.port, progress=lambda done, _: seen.append(done))
         last = cid_of(RAW, data[39 << 20 :])
         assert await fetch.block(last) == data[39 << 20 :]
-        assert seen[-1] < len(data) // 2
+        assert max(seen, default=0) < len(data) // 2  # The block may arrive before the first progress report.
         await fetch.done()
         assert await fetch.block(last) == data[39 << 20 :]
