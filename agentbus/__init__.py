@@ -41,7 +41,7 @@ if TYPE_CHECKING:
         Refused,
         TooFewReplies,
     )
-    from .messaging.gathering import Replies, Reply
+    from .messaging._gather_call import Replies, Reply
     from .peers import Peer, PeerId, PeerView
     from .runtime.node import Node
     from .runtime.running import run

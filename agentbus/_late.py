@@ -25,14 +25,14 @@ if TYPE_CHECKING:
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
     from .conversations.tools.finding import Wanted as Wanted
-    from .messaging.dead_letters import DeadLetters as DeadLetters
+    from .messaging._dead_letters import DeadLetters as DeadLetters
 else:
     _MODULES = {
         "AwardRule": "agentbus.bidding.awards",
         "Content": "agentbus.content.service",
         "Context": "agentbus.agents.context",
         "Contract": "agentbus.bidding.contracts",
-        "DeadLetters": "agentbus.messaging.dead_letters",
+        "DeadLetters": "agentbus.messaging._dead_letters",
         "Deal": "agentbus.bidding.deals",
         "FilteringBoundLogger": "structlog.typing",
         "Middleware": "agentbus.agents.middleware",

@@ -31,7 +31,7 @@ from agentbus.blackboard import Blackboard, Seat, local
 from agentbus.blackboard.codec import BoardStatusRequest
 from agentbus.errors import AgentBusError
 from agentbus.limits import Watcher
-from agentbus.messaging.messages import full_name
+from agentbus.messaging._serialization import full_name
 from agentbus.testing import Simulation
 from agentbus.transports.transport import FrameGuard, Job, Opened, Transport
 from examples.bench.v1.bench_pb2 import Answer, Question

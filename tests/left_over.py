@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from agentbus.messaging.bus import Bus
-from agentbus.messaging.calls import Calls
-from agentbus.messaging.unheard import Unheard
-from agentbus.messaging.unsigned import Unsigned
+from agentbus.messaging._bus import Bus
+from agentbus.messaging._call_registry import Calls
+from agentbus.messaging._first_heartbeat import Unsigned
+from agentbus.messaging._no_responders import Unheard
 
 OWN_LOOKS = (Calls, Unheard, Unsigned)
 """What a node looks at from time to time. How many of these looks are due at once depends on the machine's load."""

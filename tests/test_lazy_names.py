@@ -114,7 +114,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
         "agentbus.bidding.negotiation",
         "agentbus.content.service",
         "agentbus.declared.message",
-        "agentbus.messaging.dead_letters",
+        "agentbus.messaging._dead_letters",
         "agentbus.runtime.approval_worker",
         "agentbus.runtime.bidder",
         "agentbus.runtime.computing",

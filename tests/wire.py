@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from google.protobuf.message import Message
 
-from agentbus.messaging.messages import PLAIN, Frame, encode_frame, full_name
+from agentbus.messaging._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.subjects import Subjects
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers, Transport

@@ -13,11 +13,11 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from ..errors import AgentBusError, Closed, DefinitionError, SchemaMismatch
-from ..messaging.arrivals import read_large
-from ..messaging.call import parse_reply
-from ..messaging.messages import LARGE_TYPE, MessageId, full_name
-from ..messaging.parts import Flow, PartsCall, Reading
-from ..messaging.port import Port
+from ..messaging._large_receive import read_large
+from ..messaging._port import Port
+from ..messaging._request_call import parse_reply
+from ..messaging._serialization import LARGE_TYPE, MessageId, full_name
+from ..messaging._stream_reader import Flow, PartsCall, Reading
 from .loops import in_loop, is_elsewhere
 from .own_time import explain
 

@@ -17,14 +17,14 @@ from ..errors import (
     meant,
 )
 from ..given import check_duration
-from ..messaging.messages import Asking, full_name, instead, is_message_type
+from ..messaging._serialization import Asking, full_name, instead, is_message_type
 from ..subjects import check_length, check_name
 from .agent import Agent, default_name
 from .specs import Endpoint
 
 if TYPE_CHECKING:
     from ..bidding.awards import AwardRule
-    from ..messaging.port import Port, Route
+    from ..messaging._port import Port, Route
 
 USUAL_S = 1e8
 """A duration below three years is neither infinite nor a time stamp, so it needs no further check."""

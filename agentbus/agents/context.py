@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 from .. import _late as late
 from ..bidding.decisions import Decided
 from ..bidding.job_records import JobRecords
-from ..messaging.inbound import Inbound
-from ..messaging.messages import Cause, Frame, sender_of, traceparent
-from ..messaging.port import Port
+from ..messaging._inbound_message import Inbound
+from ..messaging._port import Port
+from ..messaging._serialization import Cause, Frame, sender_of, traceparent
 from ..observability.activity import Activity
 from ..observability.statistics import NodeStatistics
 from ..peers import Electorate, PeerView

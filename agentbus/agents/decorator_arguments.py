@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from ..approvals import TWO_OF, names_of, two_of
 from ..errors import DefinitionError, SubjectError
 from ..given import is_time
-from ..messaging.messages import instead, is_message_type
+from ..messaging._serialization import instead, is_message_type
 from ..subjects import check_name
 from .marks import Rpc
 from .specs import UNREAD_S

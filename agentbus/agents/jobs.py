@@ -13,7 +13,7 @@ from .. import _late as late
 from ..bidding.job_records import WINDOW_S
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..given import check_duration
-from ..messaging.messages import full_name, is_message_type
+from ..messaging._serialization import full_name, is_message_type
 from .arguments import check_team, is_number, rule_of
 from .loops import in_loop, is_elsewhere
 from .own_time import check

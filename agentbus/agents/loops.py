@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ..errors import Closed
 
 if TYPE_CHECKING:
-    from ..messaging.port import Port
+    from ..messaging._port import Port
 
 T = TypeVar("T")
 _running_loop = asyncio.events._get_running_loop  # pyright: ignore[reportPrivateUsage]

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from ..errors import DefinitionError
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from .specs import (
     AnySpec,
     Behaviors,

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..given import check_duration
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from .context import Context
 
 Handler = Callable[[Any, Context], Awaitable[Message | None]]

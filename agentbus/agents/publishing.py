@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from google.protobuf.message import Message
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, SubjectError
-from ..messaging.lanes import MESSAGE_BYTES
-from ..messaging.messages import full_name
-from ..messaging.port import serialize
+from ..messaging._batching import MESSAGE_BYTES
+from ..messaging._port import serialize
+from ..messaging._serialization import full_name
 from ..subjects import check_subject, check_topic
 from ..transports.transport import Stored
 from .arguments import check_recipient
@@ -28,7 +28,7 @@ from .own_time import check
 from .sender import Sender
 
 if TYPE_CHECKING:
-    from ..messaging.event_writer import EventWriter
+    from ..messaging._durable_publisher import EventWriter
 
 P = TypeVar("P", bound=Callable[..., Coroutine[Any, Any, Any]])
 _DURABLE = {"durable": True}

@@ -11,10 +11,10 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from ..errors import DeadlineExceeded
-from ..messaging.lanes import Lane
-from ..messaging.messages import NO_CAUSE, Cause
-from ..messaging.payments import Payments
-from ..messaging.port import QUEUE_S, LaneKey, Port
+from ..messaging._batching import Lane
+from ..messaging._budget_references import Payments
+from ..messaging._port import QUEUE_S, LaneKey, Port
+from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
 from ..subjects import check_name
 from .arguments import USUAL_S, check_timeout

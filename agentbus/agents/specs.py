@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from .. import _late as late
 from ..errors import DefinitionError
 from ..limits import Rate
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from ..subjects import ALL
 
 Q = TypeVar("Q", bound=Message)

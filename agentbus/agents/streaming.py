@@ -10,8 +10,8 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from ..errors import ConfigurationError
-from ..messaging.messages import full_name
-from ..messaging.parts import IN_PARTS, IN_TIME, PartsCall, Reading
+from ..messaging._serialization import full_name
+from ..messaging._stream_reader import IN_PARTS, IN_TIME, PartsCall, Reading
 from .answers import Answer, Answers
 from .arguments import check_terms, limits_of, names_of, pair_of, route_to
 from .jobs import Delegating

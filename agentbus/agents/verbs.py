@@ -14,9 +14,9 @@ from typing import Any, TypeVar, overload
 from google.protobuf.message import Message
 
 from ..errors import ConfigurationError
-from ..messaging.calls import Replies
-from ..messaging.messages import full_name
-from ..messaging.port import PATIENT, QUEUE_S, TIMED
+from ..messaging._call_registry import Replies
+from ..messaging._port import PATIENT, QUEUE_S, TIMED
+from ..messaging._serialization import full_name
 from ..subjects import check_subject
 from .arguments import is_number, names_of, names_stream, pair_of, route_to
 from .loops import in_loop, is_elsewhere

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from ..content.door import Door
     from ..content.service import Content
     from ..errors import AgentStopped
-    from ..messaging.inbound import Inbound
-    from ..messaging.port import Port
-    from ..messaging.stream_watch import StreamWatch
-    from ..messaging.streams import DurableStreams
+    from ..messaging._durable_streams import DurableStreams
+    from ..messaging._inbound_message import Inbound
+    from ..messaging._port import Port
+    from ..messaging._stream_monitor import StreamWatch
     from ..observability.activity import Activity
     from ..observability.statistics import NodeStatistics
     from ..peers import Electorate, PeerView

@@ -14,7 +14,7 @@ from sys import float_info
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..errors import said
-from ..messaging.messages import clip
+from ..messaging._serialization import clip
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

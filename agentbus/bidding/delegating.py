@@ -18,10 +18,10 @@ from google.protobuf.message import DecodeError, Message
 
 from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
-from ..messaging.calls import Call, parse_reply
-from ..messaging.messages import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
-from ..messaging.parts import IN_PARTS, IN_TIME, Item, PartsCall, Reading
-from ..messaging.port import TIMED, Port, serialize
+from ..messaging._call_registry import Call, parse_reply
+from ..messaging._port import TIMED, Port, serialize
+from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
+from ..messaging._stream_reader import IN_PARTS, IN_TIME, Item, PartsCall, Reading
 from ..subjects import check_name
 from .deals import Deal, Winner
 from .decisions import JobKey, job_id
@@ -63,7 +63,7 @@ from .proposals import (
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-    from ..messaging.deadlines import Bucket
+    from ..messaging._deadline_queue import Bucket
     from ..peers import PeerView
     from .awards import AwardRule, Ranked
 

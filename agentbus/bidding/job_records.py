@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .decisions import Decisions
 
 if TYPE_CHECKING:
-    from ..messaging.bus import Bus
+    from ..messaging._bus import Bus
     from .delegating import Delegation
     from .known_bidders import Audience
 

@@ -12,7 +12,7 @@ from ..agents.behaviors import every, on, on_start, on_stop, rpc
 from ..agents.context import Context
 from ..agents.supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from .codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status
 from .config import BlackboardConfig, lan
 from .crdt import Board

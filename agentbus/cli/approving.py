@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from google.protobuf.message import DecodeError, Message
 
 from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, revive
-from agentbus.messaging.messages import full_name
+from agentbus.messaging._serialization import full_name
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     AnswerReply,

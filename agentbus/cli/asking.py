@@ -14,8 +14,8 @@ from contextlib import aclosing
 from functools import partial
 
 from agentbus.errors import DeadlineExceeded, Unauthorized
-from agentbus.messaging.calls import WITHOUT_FRAMES
-from agentbus.messaging.inbound import JSON_CONTENT, PART, PARTS, foreign_error, header
+from agentbus.messaging._call_registry import WITHOUT_FRAMES
+from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.observability._terminal import json_text
 from agentbus.transports.transport import Headers
 

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from agentbus.messaging.causes import place_of
+from agentbus.messaging._cause_history import place_of
 
 from .causes import Chain
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from agentbus.bidding.proposals import AWARD
-from agentbus.messaging.causes import LEFT_TYPE, SentAnswer, SentMessage, place_of
-from agentbus.messaging.messages import sender_of
+from agentbus.messaging._cause_history import LEFT_TYPE, SentAnswer, SentMessage, place_of
+from agentbus.messaging._serialization import sender_of
 
 from .cause_tree import Tree
 from .causes import Chain

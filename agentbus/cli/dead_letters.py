@@ -1,4 +1,4 @@
-"""Dead letters on a command line: see `messaging.dead_letters`."""
+"""Dead letters on a command line: see `messaging._dead_letters`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from agentbus.declared.codec import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError
-from agentbus.messaging.dead_letters import DeadLetter
-from agentbus.messaging.inbound import is_json
+from agentbus.messaging._dead_letters import DeadLetter
+from agentbus.messaging._inbound_message import is_json
 from agentbus.observability import logs
 from agentbus.runtime.node import Node
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, cast
 
 from agentbus.errors import SchemaMismatch
-from agentbus.messaging.inbound import PART, PARTS, header, is_json
-from agentbus.messaging.messages import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
+from agentbus.messaging._inbound_message import PART, PARTS, header, is_json
+from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
 from agentbus.observability._terminal import json_text, printable_lines
 from agentbus.subjects import type_name
 from agentbus.transports.transport import Headers

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
-from agentbus.messaging.inbound import foreign_error
+from agentbus.messaging._inbound_message import foreign_error
 from agentbus.subjects import Subjects, check_name
 
 from .census import Census

@@ -14,7 +14,7 @@ from google.protobuf.descriptor import Descriptor, FileDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from agentbus.errors import AgentNotFound, ConfigurationError, SchemaMismatch
-from agentbus.messaging.json_names import with_strict_times
+from agentbus.messaging._json_validation import with_strict_times
 
 from .arguments import read_json
 from .failures import UsageError

@@ -25,7 +25,7 @@ from agentbus.load.events import DurableEvents, Events, Look
 from agentbus.load.generator import Sending
 from agentbus.load.hearers import Heard
 from agentbus.load.targets import Parts, Plain, Requests, Target
-from agentbus.messaging.calls import WITHOUT_FRAMES
+from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.runtime.node import Node
 
 from .addressing import DISCOVERY_S

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from agentbus.errors import LedgerInvalid
 from agentbus.ledger import Record, read_record
-from agentbus.messaging.causes import SentMessage, place_of
-from agentbus.messaging.messages import sender_of
+from agentbus.messaging._cause_history import SentMessage, place_of
+from agentbus.messaging._serialization import sender_of
 
 from .cause_tree import Tree
 from .cause_words import WANTED

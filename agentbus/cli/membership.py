@@ -10,7 +10,7 @@ from typing import Any
 from agentbus.errors import DeadlineExceeded, NoResponders
 from agentbus.membership.codec import MembersRequest, read_members
 from agentbus.membership.model import Word
-from agentbus.messaging.messages import EPOCH_CHANCE_BITS, full_name
+from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from agentbus.subjects import Subjects
 
 from .link import Link, linked

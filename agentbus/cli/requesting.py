@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from agentbus.agents.answers import Answer
 from agentbus.errors import DeadlineExceeded
-from agentbus.messaging.parts import IN_TIME, PartsCall, Reading
+from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
 from agentbus.observability import logs
 from agentbus.runtime.node import Node
 from agentbus.transports.transport import LinkState

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import SchemaMismatch, Unauthorized
-from agentbus.messaging.messages import SEALED, decode_frame
+from agentbus.messaging._serialization import SEALED, decode_frame
 from agentbus.security.codec import decode_enrolment
 from agentbus.security.guard import Guard
 from agentbus.security.keys import SIGNATURE_BYTES, public_nkey

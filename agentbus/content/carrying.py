@@ -13,9 +13,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnected
-from ..messaging.messages import LargeMessage
-from ..messaging.port import Port
-from ..messaging.streams import DurableStreams
+from ..messaging._durable_streams import DurableStreams
+from ..messaging._port import Port
+from ..messaging._serialization import LargeMessage
 from .kept import KeptContent
 
 if TYPE_CHECKING:

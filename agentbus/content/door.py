@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ..errors import Closed
-from ..messaging.bus import Bus
-from ..messaging.inbound import Inbound
-from ..messaging.port import Port
+from ..messaging._bus import Bus
+from ..messaging._inbound_message import Inbound
+from ..messaging._port import Port
 
 if TYPE_CHECKING:
     from .groups import Hosted

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 
-from ..messaging.port import Port
+from ..messaging._port import Port
 from ._download_lock import download_turn
 from .cid import RAW, Cid
 from .dag import read_node

@@ -1,7 +1,7 @@
 """The content of durable events that are larger than the broker takes, in the realm's stream of content.
 
 Pieces are stored before their event, on ``{realm}.content.{node}.{epoch}-{number}.{piece}``, and live a little longer:
-see `messaging.streams`. So an event needs neither its publisher's disk nor its publisher.
+see `messaging._durable_streams`. So an event needs neither its publisher's disk nor its publisher.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ import asyncio
 from contextlib import suppress
 
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull, Unauthorized
-from ..messaging.bus import Bus
-from ..messaging.messages import LargeMessage
-from ..messaging.streams import DurableStreams
+from ..messaging._bus import Bus
+from ..messaging._durable_streams import DurableStreams
+from ..messaging._serialization import LargeMessage
 from ..transports.transport import Restricted
 
 HEAD = 1024

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
-from ..messaging.port import Port
+from ..messaging._port import Port
 from ._access import wider_access
 from ._links import Links, Selection
 from .adding import Addition, add, add_stream, address_of, name_of, pin

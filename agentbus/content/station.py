@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ..errors import Closed, ConfigurationError, ContentInvalid, SubjectError
-from ..messaging.bus import Bus
-from ..messaging.inbound import Inbound
-from ..messaging.port import Port
+from ..messaging._bus import Bus
+from ..messaging._inbound_message import Inbound
+from ..messaging._port import Port
 from ..observability.loggers import get_logger
 from ..subjects import check_name
 from .expiry import living

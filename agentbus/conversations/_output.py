@@ -10,7 +10,7 @@ from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
 from ..errors import DefinitionError
 from ..given import shown
-from ..messaging.messages import clip
+from ..messaging._serialization import clip
 from .tools.protobuf import readable
 
 T = TypeVar("T")

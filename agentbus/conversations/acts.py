@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ..agents.context import Context
 from ..bidding.job_records import JobRecords
-from ..messaging.messages import Cause, Frame, clip
+from ..messaging._serialization import Cause, Frame, clip
 from .chat import Heard, Offer, Provider, Said, Usage
 
 LONGEST = 100

@@ -18,14 +18,14 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders, Refused
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from .codec import Freight, FreightRequest
 from .weights import room
 
 if TYPE_CHECKING:
-    from ..messaging.bus import Bus
-    from ..messaging.inbound import Inbound
-    from ..messaging.port import Port
+    from ..messaging._bus import Bus
+    from ..messaging._inbound_message import Inbound
+    from ..messaging._port import Port
     from ..transports.transport import Headers
 
 PIECE = 512 << 10

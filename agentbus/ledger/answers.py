@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..messaging.messages import Frame, as_error
+from ..messaging._serialization import Frame, as_error
 
 LONGEST_S = 10.0
 """Seconds after which the parts so far get a record, so that a killed process takes few words along."""

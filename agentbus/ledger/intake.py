@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from ..bidding.decisions import Decided, job_id
 from ..bidding.decisions import written as told_decision
 from ..errors import AgentBusError, Busy
-from ..messaging.messages import FAILURE_TYPE, NO_CAUSE, Cause, Frame
+from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame
 from .answers import Answer, Answers
 from .askers import Askers
 from .codec import SPOKEN, join_parts, write_record

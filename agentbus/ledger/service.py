@@ -22,7 +22,7 @@ from ..agents.middleware import Handler, Middleware
 from ..agents.supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
-from ..messaging.messages import Cause, Frame, full_name
+from ..messaging._serialization import Cause, Frame, full_name
 from .answers import LONGEST_S
 from .codec import CosignReply, CosignRequest, HealingAction, from_outcome
 from .config import LedgerConfig

@@ -6,8 +6,8 @@ from collections import Counter
 from types import TracebackType
 from typing import Self
 
-from ..messaging.bus import Bus
-from ..messaging.messages import FAILURE_TYPE, Frame
+from ..messaging._bus import Bus
+from ..messaging._serialization import FAILURE_TYPE, Frame
 
 
 class Answerers:

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from google.protobuf.message import Message
 
 from ..agents.answers import Answer
-from ..messaging.call import Call
-from ..messaging.inbound import JSON_CONTENT
-from ..messaging.messages import full_name
-from ..messaging.parts import IN_TIME, PartsCall, Reading
+from ..messaging._inbound_message import JSON_CONTENT
+from ..messaging._request_call import Call
+from ..messaging._serialization import full_name
+from ..messaging._stream_reader import IN_TIME, PartsCall, Reading
 from ..runtime.node import Node
 from .answerers import Answerers
 from .generator import Sending

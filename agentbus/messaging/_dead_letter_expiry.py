@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from ..errors import AgentBusError
 from ..transports.stream_values import StreamLimits
 from ..transports.transport import Inspecting, Transport
-from .streams import dead_spec, log_spec
+from ._durable_streams import dead_spec, log_spec
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

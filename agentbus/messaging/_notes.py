@@ -16,12 +16,12 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, NotConnected, StorageFailed
-from .messages import Signs
+from ._serialization import Signs
 
 if TYPE_CHECKING:
-    from .call import Call, Responder
-    from .inbound import Inbound
-    from .port import Port
+    from ._inbound_message import Inbound
+    from ._port import Port
+    from ._request_call import Call, Responder
 
 ON_WAIT: ContextVar[Callable[[Call, str, bool], None] | None] = ContextVar("agentbus_on_wait", default=None)
 """Receives the approvals that calls made in this context wait for. The arguments are the call, the approval's name or

@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Protocol
 
 from ..agents.capabilities import locks
 from ..errors import AgentBusError, Busy, said
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from .key_turns import KeyTurns, Taken
 from .worker import answer
 from .workplaces import Workplaces
 
 if TYPE_CHECKING:
-    from ..messaging.inbound import Inbound
-    from ..messaging.pending import Handling
+    from ..messaging._accepted_requests import Handling
+    from ..messaging._inbound_message import Inbound
     from .request_worker import RequestWorker
 
 KeyOf = Callable[["Inbound", int], Hashable | None]

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError
-from ..messaging.messages import Pace
-from ..messaging.pacing import Question
+from ..messaging._backpressure import Question
+from ..messaging._serialization import Pace
 
 if TYPE_CHECKING:
     from ..agents.views import AgentView
-    from ..messaging.call import Call
-    from ..messaging.inbound import Inbound
+    from ..messaging._inbound_message import Inbound
+    from ..messaging._request_call import Call
 
 TIMEOUT_S = 30.0
 """Seconds in which another node has to answer."""

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from ..agents.views import Handled, NodeView
     from ..approvals import ApprovalDesk
     from ..content.service import Content
-    from ..messaging.port import Port
+    from ..messaging._port import Port
     from ..observability.activity import Activity
     from ..peers import Electorate, PeerView
     from .failure_reports import Reporting

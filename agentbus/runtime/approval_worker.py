@@ -18,7 +18,7 @@ from ..approvals import Question, Settle, asks_for
 from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
 from ..messaging._notes import send_note
-from ..messaging.messages import Signs, full_name, sender_of
+from ..messaging._serialization import Signs, full_name, sender_of
 from .mailbox import part
 from .request_worker import RequestWorker
 from .worker import answer
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from ..agents.middleware import Handler
-    from ..messaging.inbound import Inbound
-    from ..messaging.pending import Accepted
+    from ..messaging._accepted_requests import Accepted
+    from ..messaging._inbound_message import Inbound
 
 MAX_BYTES = 256 * 1024
 """Of a request that a person is to approve: it has to be shown whole."""

@@ -34,8 +34,8 @@ from ..bidding.proposals import (
     rejection_of,
 )
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
-from ..messaging.inbound import Inbound
-from ..messaging.messages import Frame, full_name
+from ..messaging._inbound_message import Inbound
+from ..messaging._serialization import Frame, full_name
 from .subcontracting import Reoffers, Won
 from .worker import answer
 

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple, cast, get_type_hints
 
-from ..messaging.causes import Causes, Sent, SentAnswer, SentMessage, place_of
+from ..messaging._cause_history import Causes, Sent, SentAnswer, SentMessage, place_of
 
 MOST_ASKED = 2000
 """Requests that one question names."""

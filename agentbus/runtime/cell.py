@@ -27,7 +27,7 @@ from .workplaces import Workplaces
 
 if TYPE_CHECKING:
     from ..agents.views import NodeView
-    from ..messaging.port import Port
+    from ..messaging._port import Port
     from .companion import Companion
     from .lifecycle import Life
     from .ticker import Ticker

@@ -11,13 +11,13 @@ from ..content.carrying import ContentCarrier
 from ..content.door import Door
 from ..errors import AgentBusError
 from ..limits import Limits
-from ..messaging.arrivals import Arrivals
-from ..messaging.bus import Bus
-from ..messaging.departures import Departures
-from ..messaging.messages import AgentFailed, full_name
-from ..messaging.port import Port
-from ..messaging.stream_watch import StreamWatch
-from ..messaging.streams import DurableStreams
+from ..messaging._bus import Bus
+from ..messaging._durable_streams import DurableStreams
+from ..messaging._large_receive import Arrivals
+from ..messaging._large_send import Departures
+from ..messaging._port import Port
+from ..messaging._serialization import AgentFailed, full_name
+from ..messaging._stream_monitor import StreamWatch
 from ..subjects import Subjects
 from ..transports.transport import FrameGuard, StreamLimits, Transport
 from .clean_context import CleanContexts

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from .. import __version__
-from ..messaging.messages import full_name
+from ..messaging._serialization import full_name
 from ..subjects import Subjects
 
 if TYPE_CHECKING:

@@ -13,16 +13,16 @@ from google.protobuf.message import DecodeError
 
 from ..agents.views import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
-from ..messaging.attempt_log import AttemptLog
-from ..messaging.dead_letters import REST_TYPE, RETURNED
-from ..messaging.messages import ReturnedEvent, full_name
+from ..messaging._attempt_store import AttemptLog
+from ..messaging._dead_letters import REST_TYPE, RETURNED
+from ..messaging._serialization import ReturnedEvent, full_name
 from ..subjects import type_token
 from ..transports.transport import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
 
 if TYPE_CHECKING:
     from ..agents.specs import OnSpec
-    from ..messaging.bus import Bus
-    from ..messaging.inbound import Inbound
+    from ..messaging._bus import Bus
+    from ..messaging._inbound_message import Inbound
     from .durable_worker import DurableWorker
 
 OPERATOR = "operator"

@@ -8,7 +8,7 @@ What happens to a delivery::
     it can't be read          it becomes a dead letter at once
     it raises `Superseded`    nothing: another member has got the event meanwhile, and settles it
 
-`messaging.attempts` decides what counts as an attempt, and when there is no further one. A process that dies settles
+`messaging._retry_policy` decides what counts as an attempt, and when there is no further one. A process that dies settles
 nothing, so its events are delivered again. While an event waits or is handled here, the worker reports progress to the
 stream, so that no other member gets it.
 
@@ -36,11 +36,11 @@ from ..errors import (
     StorageFailed,
     Unauthorized,
 )
-from ..messaging.arrivals import LargeJob
-from ..messaging.attempts import Attempts, Patience
-from ..messaging.dead_letters import bury
-from ..messaging.departures import SLOWEST
-from ..messaging.messages import LARGE_TYPE, full_name
+from ..messaging._dead_letters import bury
+from ..messaging._large_receive import LargeJob
+from ..messaging._large_send import SLOWEST
+from ..messaging._retry_policy import Attempts, Patience
+from ..messaging._serialization import LARGE_TYPE, full_name
 from ..transports.transport import Job, identity_of
 from .worker import SLICE_S, Worker, failure_of
 
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from ..agents.middleware import Handler
     from ..agents.specs import OnSpec
     from ..agents.views import AgentView
-    from ..messaging.attempt_log import AttemptLog
-    from ..messaging.inbound import Inbound
+    from ..messaging._attempt_store import AttemptLog
+    from ..messaging._inbound_message import Inbound
 
 MAX_IN_FLIGHT = 256
 """Jobs a worker holds at most, waiting or running, when its mailbox allows more."""

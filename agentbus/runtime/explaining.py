@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from ..errors import AgentBusError
 
 if TYPE_CHECKING:
-    from ..messaging.causes import Causes
+    from ..messaging._cause_history import Causes
     from ..transports.transport import Transport
 
 BATCH = 16

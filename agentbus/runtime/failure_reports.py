@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
-from ..messaging.messages import AgentFailed, clip
+from ..messaging._serialization import AgentFailed, clip
 from ..observability.rate_limited_log import EVERY_S, REMEMBER, Key, Reports
 from ..observability.tracebacks import traced
 

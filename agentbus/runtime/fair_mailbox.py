@@ -20,7 +20,7 @@ from .mailbox import Mailbox, Rejected, part
 
 if TYPE_CHECKING:
     from ..limits import Principal
-    from ..messaging.inbound import Inbound
+    from ..messaging._inbound_message import Inbound
 
 QUANTUM = 16
 """Messages of one frame that are taken in one turn while others wait."""

@@ -19,13 +19,13 @@ from ..agents.views import AgentView, NodeView
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
 from ..messaging._default_package import warn_of_default_package
-from ..messaging.messages import Pace, full_name, parse_json
+from ..messaging._serialization import Pace, full_name, parse_json
 from ..subjects import placed
 from ._replica_probe import ReplicaProbe
 from .worker import EventWorker, Worker, answer
 
 if TYPE_CHECKING:
-    from ..messaging.inbound import Inbound, Listener
+    from ..messaging._inbound_message import Inbound, Listener
     from ..transports.transport import Consumption, Subscription
     from .bidder import Bidder
     from .routes import Cancel

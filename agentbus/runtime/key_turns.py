@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from typing import TYPE_CHECKING
 
-from ..messaging.inbound import Inbound
+from ..messaging._inbound_message import Inbound
 
 if TYPE_CHECKING:
     from .mailbox import Mailbox

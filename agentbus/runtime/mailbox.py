@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Iterator
 
 from ..agents.specs import MAILBOX_BYTES
-from ..messaging.inbound import Inbound
-from ..messaging.messages import Frame
+from ..messaging._inbound_message import Inbound
+from ..messaging._serialization import Frame
 
 Rejected = tuple[Inbound, range]
 """Messages that were not kept: the frame and their places in it."""

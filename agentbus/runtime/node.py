@@ -36,9 +36,9 @@ from ..bidding.job_records import JobRecords
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
 from ..given import check_duration
 from ..limits import Limits, Watcher
-from ..messaging.bus import MAX_HOPS
-from ..messaging.messages import EPOCH_CHANCE_BITS
-from ..messaging.port import Port
+from ..messaging._bus import MAX_HOPS
+from ..messaging._port import Port
+from ..messaging._serialization import EPOCH_CHANCE_BITS
 from ..observability.activity import Activity
 from ..observability.loggers import get_logger
 from ..observability.statistics import AgentStatistics, NodeStatistics
@@ -366,7 +366,7 @@ class Node(Speaker):
     @property
     def dead_letters(self) -> late.DeadLetters:
         """The realm's durable events that were given up: `ls`, `show`, `retry`, `drop`."""
-        from ..messaging.dead_letters import DeadLetters
+        from ..messaging._dead_letters import DeadLetters
 
         return DeadLetters(self._port(), self.streams)
 

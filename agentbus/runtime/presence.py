@@ -13,7 +13,7 @@ from ..agents.agent import policy_of
 from ..agents.specs import PolicySpec
 from ..bidding.decisions import Decisions, written
 from ..errors import AgentBusError
-from ..messaging.messages import EPOCH_CHANCE_BITS, full_name
+from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
 from ..subjects import Subjects
 from .discovery import AgentInfo, asked, response, subjects
@@ -21,7 +21,7 @@ from .explaining import Explainer
 from .roll_call import RollCall
 
 if TYPE_CHECKING:
-    from ..messaging.causes import Causes
+    from ..messaging._cause_history import Causes
     from ..transports.transport import Headers, Subscription, Transport
     from .cell import AgentCell
 

@@ -19,10 +19,10 @@ from ..agents.specs import RpcSpec
 from ..agents.views import AgentView
 from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, said
 from ..limits import Bucket
-from ..messaging.inbound import TIMEOUT_MS, Inbound
-from ..messaging.messages import full_name
-from ..messaging.pending import FIRST_S, LONG_S, Accepted, Handling, key_of
-from ..messaging.port import Port
+from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, Handling, key_of
+from ..messaging._inbound_message import TIMEOUT_MS, Inbound
+from ..messaging._port import Port
+from ..messaging._serialization import full_name
 from ._keys import NodeKeys, RealmKeys
 from ._stalls import QueueTimer
 from .key_turns import Taken

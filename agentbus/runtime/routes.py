@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from .mailbox import part
 
 if TYPE_CHECKING:
-    from ..messaging.bus import Bus
-    from ..messaging.inbound import Inbound, Listener
+    from ..messaging._bus import Bus
+    from ..messaging._inbound_message import Inbound, Listener
     from ..transports.transport import Subscription
 
 Cancel = Callable[[], None]

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ..agents.context import Context
 from ..agents.middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
-from ..messaging.departures import MOST
-from ..messaging.messages import LastPart, full_name
-from ..messaging.parts import cost
-from ..messaging.pending import BEAT_S, Handling
-from ..messaging.port import serialize
+from ..messaging._accepted_requests import BEAT_S, Handling
+from ..messaging._large_send import MOST
+from ..messaging._port import serialize
+from ..messaging._serialization import LastPart, full_name
+from ..messaging._stream_reader import cost
 from ._generators import drive
 from ._stalls import UnreadTimer
 from .worker import SLICE_S, answer
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from ..agents.specs import RpcSpec
     from ..agents.views import AgentView
-    from ..messaging.inbound import Inbound
+    from ..messaging._inbound_message import Inbound
 
 PLAIN_PER_S = 1000.0
 """What parts to a client that does not use agentbus may cost a second."""

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from ..agents.views import AgentView
     from ..bidding.contracts import Engagement
     from ..bidding.deals import Deal
-    from ..messaging.inbound import Inbound
+    from ..messaging._inbound_message import Inbound
 
 WAITING = 1024
 """Jobs that may wait to be offered again."""

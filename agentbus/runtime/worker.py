@@ -31,9 +31,9 @@ from ..agents.views import AgentView
 from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits
-from ..messaging.inbound import Inbound
-from ..messaging.messages import full_name, parse_json
-from ..messaging.pending import Handling
+from ..messaging._accepted_requests import Handling
+from ..messaging._inbound_message import Inbound
+from ..messaging._serialization import full_name, parse_json
 from ..observability.statistics import Counters
 from .clean_context import CleanContexts
 from .fair_mailbox import FairMailbox

@@ -29,7 +29,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from ..errors import AgentBusError, Conflict, StorageFailed
-from ..messaging.streams import SEEN_BYTES, seen_spec
+from ..messaging._durable_streams import SEEN_BYTES, seen_spec
 from ..transports.transport import Job, JobView, StoredMessage, Transport
 from .durable_claims import Claim
 from .pages import NAME_BYTES, PAGES, Page, SharedPage

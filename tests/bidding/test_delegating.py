@@ -33,7 +33,7 @@ from agentbus.errors import (
     Refused,
     SchemaMismatch,
 )
-from agentbus.messaging.messages import PLAIN, Failure, Frame, decode_frame, encode_frame
+from agentbus.messaging._serialization import PLAIN, Failure, Frame, decode_frame, encode_frame
 from agentbus.runtime.bidder import HELD, OPEN
 from agentbus.testing import Simulation
 from agentbus.transports.memory.transport import MemoryTransport

@@ -14,8 +14,8 @@ from agentbus.cli.cause_tree import Tree
 from agentbus.cli.cause_words import ANSWERS, records, rows
 from agentbus.cli.causes import Chain
 from agentbus.errors import Busy
-from agentbus.messaging.causes import LEFT_TYPE, Causes, SentAnswer, SentMessage
-from agentbus.messaging.messages import FAILURE_TYPE, Cause, Frame, to_failure
+from agentbus.messaging._cause_history import LEFT_TYPE, Causes, SentAnswer, SentMessage
+from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure
 from agentbus.runtime.cause_protocol import MOST_ASKED, End, found, question_about, questions_for_answers, read, written
 from agentbus.runtime.explaining import BATCH, WAITING, Explainer
 from tests.waiting import until

@@ -11,7 +11,7 @@ from agentbus import Message, Time, field
 from agentbus.cli.failures import UsageError
 from agentbus.cli.known_types import load_types
 from agentbus.errors import SchemaMismatch
-from agentbus.messaging.messages import parse_json
+from agentbus.messaging._serialization import parse_json
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 

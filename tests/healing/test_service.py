@@ -10,7 +10,7 @@ from agentbus.healing import Healer, HealingConfig
 from agentbus.healing.codec import HealingAction, PlanReply, PlanRequest, from_fault
 from agentbus.healing.placement import rendezvous
 from agentbus.membership import Membership, local
-from agentbus.messaging.messages import full_name
+from agentbus.messaging._serialization import full_name
 from agentbus.peers import Standing
 from agentbus.subjects import type_token
 from agentbus.testing import Simulation

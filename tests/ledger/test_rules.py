@@ -14,7 +14,7 @@ from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
 from agentbus.ledger.codec import ROOM, write_record
 from agentbus.ledger.intake import LOSSES, Intake
 from agentbus.ledger.rules import DECISION
-from agentbus.messaging.messages import Frame
+from agentbus.messaging._serialization import Frame
 
 SECRET = b"MARKER-of-a-password-MARKER"
 

@@ -6,8 +6,8 @@ import asyncio
 
 from agentbus import Node
 from agentbus.load.answerers import Answerers
-from agentbus.messaging.call import Call
-from agentbus.messaging.messages import Frame
+from agentbus.messaging._request_call import Call
+from agentbus.messaging._serialization import Frame
 
 
 async def test_an_answer_for_which_nobody_waits_does_not_count() -> None:

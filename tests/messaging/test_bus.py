@@ -22,11 +22,11 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from agentbus.messaging.bus import Bus
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.lanes import FRAME_BYTES, Lane
-from agentbus.messaging.messages import PLAIN, SEALED, Frame, decode_frame, encode_frame, full_name, to_failure
-from agentbus.messaging.port import MAX_LANES, Port
+from agentbus.messaging._batching import FRAME_BYTES, Lane
+from agentbus.messaging._bus import Bus
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._port import MAX_LANES, Port
+from agentbus.messaging._serialization import PLAIN, SEALED, Frame, decode_frame, encode_frame, full_name, to_failure
 from agentbus.subjects import Subjects
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import FrameGuard, Opened, Transport

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from agentbus.errors import Busy, Closed, DeadlineExceeded, HandlerFailed, NoResponders, SchemaMismatch
-from agentbus.messaging.calls import Call, Calls, GatherCall, Replies, Reply, parse_reply
-from agentbus.messaging.deadlines import DeadlineQueue
-from agentbus.messaging.messages import FAILURE_TYPE, Frame, full_name, to_failure
+from agentbus.messaging._call_registry import Call, Calls, GatherCall, Replies, Reply, parse_reply
+from agentbus.messaging._deadline_queue import DeadlineQueue
+from agentbus.messaging._serialization import FAILURE_TYPE, Frame, full_name, to_failure
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 
 REPLY = full_name(TargetReply)

@@ -9,9 +9,20 @@ import pytest
 
 from agentbus import Agent, Context, Message, Node, cooperative, on, rpc
 from agentbus.errors import Busy, HandlerFailed
-from agentbus.messaging.causes import KEPT, LEFT_TYPE, MOST, STEP, Causes, Sent, SentAnswer, SentMessage, place_of
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.messages import (
+from agentbus.messaging._budget_references import Payment
+from agentbus.messaging._cause_history import (
+    KEPT,
+    LEFT_TYPE,
+    MOST,
+    STEP,
+    Causes,
+    Sent,
+    SentAnswer,
+    SentMessage,
+    place_of,
+)
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._serialization import (
     FAILURE_TYPE,
     Cause,
     Frame,
@@ -21,7 +32,6 @@ from agentbus.messaging.messages import (
     encode_frame,
     to_failure,
 )
-from agentbus.messaging.payments import Payment
 from agentbus.testing import Simulation
 
 TRACE = f"00-{'a' * 32}-{'b' * 16}-01"

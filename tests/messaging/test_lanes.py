@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.messaging.lanes import FRAME_BYTES, Lane, joined
-from agentbus.messaging.messages import MAX_FRAME_MESSAGES, NO_CAUSE, Cause, decode_frame, encode_frame
-from agentbus.messaging.payments import Payment
+from agentbus.messaging._batching import FRAME_BYTES, Lane, joined
+from agentbus.messaging._budget_references import Payment
+from agentbus.messaging._serialization import MAX_FRAME_MESSAGES, NO_CAUSE, Cause, decode_frame, encode_frame
 
 TRACE = f"00-{'a' * 32}-{'b' * 16}-01"
 CAUSES: tuple[Cause | str, ...] = (

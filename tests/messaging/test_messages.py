@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.errors import DefinitionError, HandlerFailed, SchemaMismatch
-from agentbus.messaging.frames import SingleFrames
-from agentbus.messaging.messages import (
+from agentbus.messaging._frames import SingleFrames
+from agentbus.messaging._serialization import (
     MAX_FRAME_MESSAGES,
     Asking,
     Frame,

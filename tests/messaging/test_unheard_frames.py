@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from agentbus.messaging.calls import Calls
-from agentbus.messaging.deadlines import DeadlineQueue
-from agentbus.messaging.unheard import KEPT_S
+from agentbus.messaging._call_registry import Calls
+from agentbus.messaging._deadline_queue import DeadlineQueue
+from agentbus.messaging._no_responders import KEPT_S
 from tests.virtual_loop import run_virtually
 
 

@@ -8,9 +8,9 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, on
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.messages import Frame
-from agentbus.messaging.pacing import STEP
+from agentbus.messaging._backpressure import STEP
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._serialization import Frame
 from agentbus.runtime.fair_mailbox import FairMailbox
 from agentbus.runtime.mailbox import Mailbox
 from agentbus.testing import Simulation

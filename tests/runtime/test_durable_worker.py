@@ -18,8 +18,8 @@ from agentbus.errors import (
     StorageFailed,
     SubjectError,
 )
-from agentbus.messaging.departures import MOST
-from agentbus.messaging.streams import DEAD_ATTEMPTS, DEAD_BEHAVIOR, DEAD_REASON, DEAD_SEQUENCE
+from agentbus.messaging._durable_streams import DEAD_ATTEMPTS, DEAD_BEHAVIOR, DEAD_REASON, DEAD_SEQUENCE
+from agentbus.messaging._large_send import MOST
 from agentbus.testing import Simulation
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import ConsumerSpec, Job

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from agentbus import Agent, Context, HandlerFailed, Node, Supervision, rpc
 from agentbus.errors import DefinitionError
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.messages import Frame
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._serialization import Frame
 from agentbus.runtime.key_turns import KeyTurns
 from agentbus.runtime.mailbox import Mailbox
 from tests.waiting import until

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.messages import Frame
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._serialization import Frame
 from agentbus.runtime.mailbox import Mailbox, part
 
 

@@ -12,8 +12,8 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, DeadlineExceeded, Node, Refused, rpc
 from agentbus.membership import Membership, local
-from agentbus.messaging.messages import PLAIN, Asking, Frame, Signs, decode_frame, encode_frame, full_name
-from agentbus.messaging.pending import BEAT_S, FIRST_S, PendingRequests
+from agentbus.messaging._accepted_requests import BEAT_S, FIRST_S, PendingRequests
+from agentbus.messaging._serialization import PLAIN, Asking, Frame, Signs, decode_frame, encode_frame, full_name
 from agentbus.testing import Simulation
 from tests.waiting import until
 from tests.wire import framed, wire

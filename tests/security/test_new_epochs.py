@@ -6,7 +6,7 @@ import pytest
 
 from agentbus import Agent, Context, Node, on
 from agentbus.errors import Unauthorized
-from agentbus.messaging.messages import SEALED, Frame, encode_frame, full_name
+from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import Guard
 from agentbus.security import pages as pages_module
 from agentbus.security import positions as positions_module

@@ -10,7 +10,7 @@ from agentbus.healing import Healer
 from agentbus.healing.codec import StandingTold, to_belief
 from agentbus.healing.model import Belief, Life
 from agentbus.limits import Rate
-from agentbus.messaging.messages import SEALED
+from agentbus.messaging._serialization import SEALED
 from agentbus.peers import Peer, Standing
 from agentbus.runtime.fair_mailbox import FairMailbox
 from agentbus.security.electorate import Electorate, EpochSet, Seat, signed_epoch_set

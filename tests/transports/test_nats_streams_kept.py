@@ -13,7 +13,7 @@ import pytest
 
 from agentbus import Node, StreamLimits
 from agentbus.errors import StorageFailed
-from agentbus.messaging.streams import DurableStreams
+from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.storage import Bucket
 from agentbus.subjects import Subjects
 from agentbus.transports.nats.transport import NatsTransport

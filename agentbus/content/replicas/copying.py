@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 
 from ...errors import AgentBusError
-from ...messaging.port import Port
+from ...messaging._port import Port
 from ..transfer import Exchange
 from .model import Item
 

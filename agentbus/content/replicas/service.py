@@ -9,8 +9,8 @@ from functools import partial
 from typing import Any
 
 from ...errors import AgentBusError, Closed, ContentNotFound
-from ...messaging.inbound import Inbound
-from ...messaging.port import Port
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from ...observability.loggers import get_logger
 from ..cid import Cid
 from ..store import BlockStore, Tree

@@ -9,8 +9,8 @@ from google.protobuf.message import Message
 
 from ...errors import AgentBusError, SchemaMismatch
 from ...faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_LEFT, PEER_EVENT_KIND_SUSPECTED, PeerEvent
-from ...messaging.inbound import Inbound
-from ...messaging.port import Port
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from ...transports.transport import Subscription
 from .codec import (
     QUERY,

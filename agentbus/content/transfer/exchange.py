@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from ...messaging.bus import Bus
-from ...messaging.inbound import Inbound
-from ...messaging.port import Port
+from ...messaging._bus import Bus
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from .codec import HELD, QUERY, REQUEST, read_held, read_subject
 from .fetcher import Fetch, Progress
 from .holder import Holder

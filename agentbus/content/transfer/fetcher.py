@@ -12,8 +12,8 @@ from functools import partial
 from typing import Protocol
 
 from ...errors import AgentBusError, Closed, ContentNotFound, NotConnected
-from ...messaging.messages import full_name
-from ...messaging.port import Port
+from ...messaging._port import Port
+from ...messaging._serialization import full_name
 from ..cid import RAW, Cid
 from ..store import BlockStore, Tree
 from ._sizing import require_room

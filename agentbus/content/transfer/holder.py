@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ...errors import AgentBusError
-from ...messaging.inbound import Inbound
-from ...messaging.port import Port
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from ...observability.loggers import get_logger
 from ..cid import Cid
 from ..store import BlockStore, Tree

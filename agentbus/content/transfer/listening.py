@@ -10,7 +10,7 @@ from .codec import Heard, Shared, read_shared, shared_subject
 from .pace import Meter
 
 if TYPE_CHECKING:
-    from ...messaging.bus import Bus
+    from ...messaging._bus import Bus
     from ...transports.transport import Headers, Subscription
 
 MOST_HOLDERS = 64

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ...errors import AgentBusError, ContentFailed
-from ...messaging.inbound import Inbound
-from ...messaging.port import Port
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from ...observability.loggers import get_logger
 from ..cid import Cid
 from ..store import BlockStore

@@ -7,7 +7,7 @@ from typing import cast
 from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid, SchemaMismatch
-from ...messaging.payments import Payment
+from ...messaging._budget_references import Payment
 from ...wire.v1.budgets_pb2 import AccountChange, AccountChanged, BudgetAccount, BudgetTerms, BudgetWarning
 from .model import Account, Change, Hold, Per, Terms, Unit
 

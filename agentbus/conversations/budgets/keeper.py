@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed
-from ...messaging.bus import Bus
-from ...messaging.inbound import Inbound
-from ...messaging.payments import Payment, Payments
-from ...messaging.port import Port
+from ...messaging._budget_references import Payment, Payments
+from ...messaging._bus import Bus
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
 from ...transports.transport import Subscription
 from .codec import CHANGE, AccountChanged, decode, decode_change, encode
 from .kept import ANSWER_S, keeper_of

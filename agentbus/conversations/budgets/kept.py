@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
-from ...messaging.payments import Payment
-from ...messaging.port import Port
+from ...messaging._budget_references import Payment
+from ...messaging._port import Port
 from ...storage import Bucket, Entry
 from ...subjects import check_name
 from .codec import AccountChanged, encode_change

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from ...agents.verbs import Speaker
 from ...errors import AgentBusError, Conflict
-from ...messaging.messages import Pace
+from ...messaging._serialization import Pace
 from .codec import decode, encode
 from .model import Account, Hold
 from .naming import PLACE, SESSION_S, TURN_S

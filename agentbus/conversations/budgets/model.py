@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Literal, TypeAlias, get_args
 
 from ...errors import ConfigurationError
-from ...messaging.payments import Payment
+from ...messaging._budget_references import Payment
 from ...subjects import check_name
 from ..chat import Usage
 

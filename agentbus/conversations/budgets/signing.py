@@ -20,8 +20,8 @@ from itertools import count
 
 from ...content.stating import attester_of
 from ...errors import Unauthorized
-from ...messaging.bus import Bus
-from ...messaging.payments import Payment
+from ...messaging._budget_references import Payment
+from ...messaging._bus import Bus
 from .model import Terms
 from .naming import SESSION_S, TURN_S
 

@@ -7,9 +7,9 @@ from itertools import count
 
 from ...agents.context import Context
 from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
-from ...messaging.bus import Bus
-from ...messaging.messages import Cause, sender_of
-from ...messaging.payments import Payment
+from ...messaging._budget_references import Payment
+from ...messaging._bus import Bus
+from ...messaging._serialization import Cause, sender_of
 from ...storage import Bucket
 from ...subjects import check_name
 from ...transports.stream_values import default

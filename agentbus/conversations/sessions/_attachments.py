@@ -25,7 +25,7 @@ from ...content.station import Station, leave_store, may_read, open_store
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...given import shown
-from ...messaging.bus import Bus
+from ...messaging._bus import Bus
 from ...storage.store import Store
 from ...storage.turns.context import TurnContext
 from ..chat import Image, Said

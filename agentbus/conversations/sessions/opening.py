@@ -8,7 +8,7 @@ from typing import get_args
 
 from ...agents.context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, Unauthorized
-from ...messaging.bus import Bus
+from ...messaging._bus import Bus
 from ...storage import Bucket, Delete
 from ...transports.stream_values import default
 from ...transports.transport import Transport

@@ -18,8 +18,8 @@ from typing import TypeAlias
 
 from ...agents.context import Context
 from ...messaging._notes import ON_WAIT, send_note
-from ...messaging.call import Call
-from ...messaging.messages import Signs, clip
+from ...messaging._request_call import Call
+from ...messaging._serialization import Signs, clip
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
 """Takes an approval's name, and returns a context that lasts while the person is being asked."""

@@ -13,7 +13,7 @@ from typing import Any
 from ...agents.context import Context
 from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
-from ...messaging.messages import full_name
+from ...messaging._serialization import full_name
 from ...storage.turns.context import TurnContext
 from ._waiting import report_to, waiting
 from .codec import ToolApproval

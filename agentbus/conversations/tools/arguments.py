@@ -16,7 +16,7 @@ from pydantic.json_schema import GenerateJsonSchema
 
 from ...agents.context import Context
 from ...errors import DefinitionError, said
-from ...messaging.messages import clip
+from ...messaging._serialization import clip
 from .protobuf import readable
 
 MOST = 5

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from ...agents.context import Context
 from ...agents.marks import BRINGS
 from ...errors import AgentBusError, DefinitionError, said
-from ...messaging.messages import clip
+from ...messaging._serialization import clip
 from ...runtime.computing import Workplace
 from ...runtime.worker import let_go
 from ..chat import Offer

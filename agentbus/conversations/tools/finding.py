@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 
 from ...agents.context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
-from ...messaging.messages import clip, full_name
+from ...messaging._serialization import clip, full_name
 from ...transports.transport import Transport
 from ..chat import Offer
 from .approving import TURN, Turn

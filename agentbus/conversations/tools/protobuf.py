@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from pydantic import GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic_core import CoreSchema, core_schema
 
-from ...messaging.messages import is_message_type
+from ...messaging._serialization import is_message_type
 
 _INTEGERS = ("int32", "int64", "uint32", "uint64", "sint32", "sint64", "fixed32", "fixed64", "sfixed32", "sfixed64")
 _KINDS: dict[int, dict[str, Any]] = {

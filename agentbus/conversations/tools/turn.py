@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, TypeAlias
 
 from ...agents.context import Context
-from ...messaging.messages import clip
+from ...messaging._serialization import clip
 from ..acts import act
 from ..chat import Call, Offer
 from .approving import desk_for

@@ -13,7 +13,7 @@ from dataclasses import replace
 import numpy as np
 
 from ...errors import ConfigurationError
-from ...messaging.departures import MOST
+from ...messaging._large_send import MOST
 from .._layout import Kind, Layout, digest
 from ..model import WRONG_SHAPE
 from ..weights import Array, Vector, Weights

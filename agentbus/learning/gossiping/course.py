@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ...agents.context import Context
 from ...errors import AgentBusError, AgentStopped, said
-from ...messaging.departures import SLOWEST
+from ...messaging._large_send import SLOWEST
 from .._layout import Layout
 from ..model import DIED, LATE, NOT_FINITE, REFUSED, Done
 from ..weights import Array, Vector

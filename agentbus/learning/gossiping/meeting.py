@@ -6,7 +6,7 @@ import asyncio
 
 from ...agents.context import Context
 from ...errors import AgentBusError, ConfigurationError, TooFewReplies
-from ...messaging.messages import full_name
+from ...messaging._serialization import full_name
 from ._identity import Identity
 from .codec import GossipIdentity, LearnerState, LearnerStateQuery
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ...errors import AgentBusError
-from ...messaging.messages import Pace
+from ...messaging._serialization import Pace
 from ...storage.leases import Holder
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from ...agents.behaviors import every, on_start, on_stop, rpc
 from ...agents.context import Context
 from ...agents.supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
-from ...messaging.stream_watch import StreamWatch
-from ...messaging.streams import DurableStreams, content_spec
+from ...messaging._durable_streams import DurableStreams, content_spec
+from ...messaging._stream_monitor import StreamWatch
 from ...subjects import Subjects
 from ...transports.transport import StreamLimits
 from ..admission import Admission, AllOf, Challenge, quotas

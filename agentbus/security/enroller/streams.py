@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...messaging.streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec
+from ...messaging._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec
 from ...transports.stream_values import FOREVER, ONE, StreamLimits, StreamSpec, default
 from ..electorate.following import epochs_stream
 from ..realm.permissions import bucket_of, leases_of

@@ -20,7 +20,7 @@ from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt, crypto_aea
 from nacl.exceptions import CryptoError
 
 from ...errors import SchemaMismatch, Unauthorized
-from ...messaging.messages import full_name
+from ...messaging._serialization import full_name
 from ..keys import KeyPair, public_nkey
 from .codec import Sealed, header
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ...errors import Unauthorized
-from ...messaging.messages import full_name
+from ...messaging._serialization import full_name
 from ..keys import KEY_BYTES, KeyPair, public_nkey, verified
 from .boxes import NONCE_BYTES, decrypted, encrypted, seal, unseal
 from .codec import EpochKey, GroupEpoch, Sealed, bound, epoch_bytes, header

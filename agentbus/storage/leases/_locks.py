@@ -28,7 +28,7 @@ from .model import Holder
 from .service import Lease, Leases
 
 if TYPE_CHECKING:
-    from ...messaging.bus import Bus
+    from ...messaging._bus import Bus
     from ..model import Entry
 
 BUCKET = "checkpoints"

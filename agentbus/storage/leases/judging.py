@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ...errors import AgentBusError
-from ...messaging.messages import Pace
-from ...messaging.port import Port
+from ...messaging._port import Port
+from ...messaging._serialization import Pace
 from ...peers import PeerView
 from .model import Holder
 

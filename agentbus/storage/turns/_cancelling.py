@@ -6,7 +6,7 @@ from functools import partial
 
 from ...agents.loops import in_loop
 from ...agents.verbs import Speaker
-from ...messaging.port import Port
+from ...messaging._port import Port
 from .codec import CancelTurn, TurnCancelled
 from .journal import key_of
 from .model import missing

@@ -14,10 +14,10 @@ from contextlib import suppress
 from google.protobuf.message import Message
 
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
-from ...messaging.call import Call, Responder
-from ...messaging.messages import Pace
-from ...messaging.parts import Flow, PartsCall
-from ...messaging.port import Port
+from ...messaging._port import Port
+from ...messaging._request_call import Call, Responder
+from ...messaging._serialization import Pace
+from ...messaging._stream_reader import Flow, PartsCall
 from .codec import JoinTurn, TurnJoined
 from .following import Parts
 from .machine import Ended, Part

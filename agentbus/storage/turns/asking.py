@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from ...agents.answers import Answer
 from ...agents.verbs import Speaker
 from ...errors import SubjectError
-from ...messaging.port import Port
+from ...messaging._port import Port
 from ...subjects import check_text
 from . import _cancelling
 from .declaring import DurableRpc

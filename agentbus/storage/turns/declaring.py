@@ -17,7 +17,7 @@ from ...agents.marks import Answer, Rpc, add
 from ...agents.specs import AT_ONCE, Backoff, OnSpec, RpcSpec
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...messaging._notes import send_note
-from ...messaging.messages import Signs, full_name
+from ...messaging._serialization import Signs, full_name
 from .codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
 from .following import BEGUN_S, Parts
 from .model import SILENT_S

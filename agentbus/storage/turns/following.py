@@ -12,8 +12,8 @@ from ...agents.answers import Answer
 from ...agents.arguments import is_number
 from ...agents.loops import in_loop
 from ...errors import Closed, ConfigurationError, SchemaMismatch
-from ...messaging.messages import full_name
-from ...messaging.port import Port
+from ...messaging._port import Port
+from ...messaging._serialization import full_name
 from ..bucket import Bucket
 from ..model import Entry as Value
 from .codec import decode

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from ...agents.context import Context
 from ...errors import AgentBusError
-from ...messaging.messages import full_name
+from ...messaging._serialization import full_name
 from ...runtime._generators import drive
 from ...runtime.durable_worker import Superseded
 from ...runtime.worker import failure_of

@@ -7,7 +7,7 @@ from collections import deque
 from contextlib import suppress
 
 from ...errors import AgentBusError
-from ...messaging.bus import Bus
+from ...messaging._bus import Bus
 from ...transports.stream_values import default
 from ..bucket import Bucket
 from .journal import Journal, key_of

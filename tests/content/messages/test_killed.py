@@ -14,7 +14,8 @@ from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus.content.transfer import fetcher
 from agentbus.errors import ContentNotFound, DeadlineExceeded
-from agentbus.messaging import calls, port
+from agentbus.messaging import _call_registry as calls
+from agentbus.messaging import _port as port
 from tests.nats_server import NatsServer
 from tests.waiting import until
 

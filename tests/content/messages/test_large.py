@@ -15,8 +15,8 @@ from agentbus.content.adding import Addition, add
 from agentbus.content.carrying import ContentCarrier
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
-from agentbus.messaging.departures import MOST
-from agentbus.messaging.messages import LargeMessage
+from agentbus.messaging._large_send import MOST
+from agentbus.messaging._serialization import LargeMessage
 from tests.nats_server import NatsServer
 from tests.waiting import until
 

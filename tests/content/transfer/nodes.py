@@ -16,9 +16,9 @@ from agentbus.content.store import BlockStore, Tree
 from agentbus.content.transfer import Exchange
 from agentbus.content.transfer.codec import read_subject
 from agentbus.errors import AgentBusError
-from agentbus.messaging.bus import Bus
-from agentbus.messaging.inbound import Inbound
-from agentbus.messaging.port import Port
+from agentbus.messaging._bus import Bus
+from agentbus.messaging._inbound_message import Inbound
+from agentbus.messaging._port import Port
 from agentbus.subjects import Subjects
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers, Transport

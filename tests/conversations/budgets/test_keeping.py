@@ -15,8 +15,8 @@ from agentbus.conversations.budgets import Budget, declare, list_budgets
 from agentbus.conversations.budgets.model import Terms
 from agentbus.conversations.budgets.signing import Signer
 from agentbus.errors import StorageFailed, Unauthorized
-from agentbus.messaging.messages import Cause
-from agentbus.messaging.payments import Payment
+from agentbus.messaging._budget_references import Payment
+from agentbus.messaging._serialization import Cause
 from agentbus.subjects import Subjects
 from agentbus.testing import Simulation
 from tests.security.realm import Clock, guard

@@ -7,8 +7,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, on
 from agentbus.errors import Unauthorized
-from agentbus.messaging.dead_letters import RETURNED
-from agentbus.messaging.messages import ReturnedEvent
+from agentbus.messaging._dead_letters import RETURNED
+from agentbus.messaging._serialization import ReturnedEvent
 from tests.waiting import until
 
 from .world import World

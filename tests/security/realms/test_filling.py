@@ -8,8 +8,8 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Backoff, Node, on
 from agentbus.agents.context import Context
 from agentbus.errors import StorageFailed
-from agentbus.messaging import streams
-from agentbus.messaging.messages import SEALED, Frame, encode_frame, full_name
+from agentbus.messaging import _durable_streams as streams
+from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import pages, positions
 from tests.waiting import until
 

@@ -11,7 +11,7 @@ from ..errors import AgentBusError
 from ..subjects import matches
 from ..transports.transport import Inspecting, Restricted, StreamState, Transport
 from ._dead_letter_expiry import DeadLetterExpiry
-from .streams import DurableStreams
+from ._durable_streams import DurableStreams
 
 LOOK_S = 10.0
 """Seconds between two checks."""

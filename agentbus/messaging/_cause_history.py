@@ -12,8 +12,8 @@ from itertools import accumulate
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .frames import Head
-from .messages import (
+from ._frames import Head
+from ._serialization import (
     FAILURE_TYPE,
     NO_CAUSE,
     Cause,
@@ -30,8 +30,8 @@ from .messages import (
 )
 
 if TYPE_CHECKING:
-    from .inbound import Inbound
-    from .port import Port
+    from ._inbound_message import Inbound
+    from ._port import Port
 
 KEPT = 16_384
 """Messages that a node keeps."""

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import Message
 
 from ..transports.transport import Stored, Together, Unplaced
-from .frames import SingleFrames
+from ._frames import SingleFrames
 
 if TYPE_CHECKING:
-    from .bus import Bus
-    from .lanes import Lane
+    from ._batching import Lane
+    from ._bus import Bus
 
 
 class EventWriter:

@@ -32,34 +32,28 @@ from ..transports.transport import (
     Subscription,
     Transport,
 )
-from .arrivals import Arrivals
-from .calls import Call, Calls
-from .causes import Causes
-from .deadlines import DeadlineQueue
-from .departures import Departures
-from .ear import Ear
-from .foreign import ForeignClients
-from .frames import encode_one
-from .handing import Handing, Take, handing, stays_equal
-from .inbound import Inbound, Listener
-from .lanes import Lane, joined
-from .late_answers import LateAnswers
-from .lookout import Lookout
-from .messages import (
-    PLAIN,
-    SEALED,
-    Cause,
-    Frame,
-    encode_frame,
-)
-from .near import Near
-from .own_inbox import BROKER_ONLY, OwnInbox
-from .pending import PendingRequests
-from .reading import Reading
-from .unsigned import Unsigned
+from ._accepted_requests import PendingRequests
+from ._batching import Lane, joined
+from ._buffered_replies import LateAnswers
+from ._call_registry import Call, Calls
+from ._cause_history import Causes
+from ._deadline_queue import DeadlineQueue
+from ._decoder import Reading
+from ._first_heartbeat import Unsigned
+from ._frames import encode_one
+from ._handing import Handing, Take, handing, stays_equal
+from ._heartbeat_monitor import Lookout
+from ._inbound_message import Inbound, Listener
+from ._large_receive import Arrivals
+from ._large_send import Departures
+from ._near import Near
+from ._plain_clients import ForeignClients
+from ._reply_inbox import BROKER_ONLY, OwnInbox
+from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
+from ._subscription import Ear
 
 if TYPE_CHECKING:
-    from .ear import Find
+    from ._subscription import Find
 
 T = TypeVar("T")
 

@@ -28,8 +28,8 @@ from ..errors import (
 from ..subjects import type_name as name_of_token
 from ..transports.stored import MESSAGE_ID
 from ..transports.transport import Headers, Job, Opened
-from .frames import WHOLE
-from .messages import MAX_DEADLINE_MS, NO_CAUSE, Cause, Failure, Frame
+from ._frames import WHOLE
+from ._serialization import MAX_DEADLINE_MS, NO_CAUSE, Cause, Failure, Frame
 
 JSON_CONTENT = "application/json"
 SERVICE_ERROR = "Nats-Service-Error"

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders, SchemaMismatch
+from ._deadline_queue import Bucket, DeadlineQueue
 from ._notes import ON_WAIT, resume
-from .deadlines import Bucket, DeadlineQueue
-from .messages import FAILURE_TYPE, Signs, as_error
+from ._serialization import FAILURE_TYPE, Signs, as_error
 
 if TYPE_CHECKING:
-    from .port import Port
+    from ._port import Port
 
 R = TypeVar("R", bound=Message)
 

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import EncodeError, Message
 
 from ..errors import AgentBusError, PayloadTooLarge, SchemaMismatch
-from .inbound import JSON_CONTENT, PART, PARTS, foreign_headers
-from .messages import to_failure, to_json
+from ._inbound_message import JSON_CONTENT, PART, PARTS, foreign_headers
+from ._serialization import to_failure, to_json
 
 if TYPE_CHECKING:
-    from .bus import Bus
+    from ._bus import Bus
 
 
 class ForeignClients:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import takewhile
 
-from .deadlines import DeadlineQueue
+from ._deadline_queue import DeadlineQueue
 
 KEPT_S = 10.0
 """Seconds for which a frame is remembered at least; at most twice as many."""

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 from ..errors import SchemaMismatch, Unauthorized
 from ..transports.transport import Denial
-from .calls import WITHOUT_FRAMES
-from .inbound import PART, Inbound, Listener, foreign_error, header
-from .messages import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
+from ._call_registry import WITHOUT_FRAMES
+from ._inbound_message import PART, Inbound, Listener, foreign_error, header
+from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 if TYPE_CHECKING:
     from ..transports.transport import Headers
-    from .bus import Bus
+    from ._bus import Bus
 
 BROKER_ONLY = ".own.r"
 """The end of a request's reply subject in a realm of identities: six tokens, to which no role may send. The broker's

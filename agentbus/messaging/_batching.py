@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable
 
 from google.protobuf.message import Message
 
-from .calls import Call
-from .messages import NO_CAUSE, Asking, Cause, Frame, cause_bytes
+from ._call_registry import Call
+from ._serialization import NO_CAUSE, Asking, Cause, Frame, cause_bytes
 
 FRAME_BYTES = 64 * 1024
 """Size at which a frame is complete, its columns included, in bytes; less if the broker takes less."""

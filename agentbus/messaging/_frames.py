@@ -21,7 +21,7 @@ from ..errors import SchemaMismatch
 from ..wire.v1.frame_pb2 import Cause as WireCause
 from ..wire.v1.frame_pb2 import Frame as WireFrame
 from ..wire.v1.frame_pb2 import OneMessage
-from .payments import Payment
+from ._budget_references import Payment
 
 PLAIN = b"\x00\x01"
 """What a frame begins with: the mark and the version."""

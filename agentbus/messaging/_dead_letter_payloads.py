@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 
 from ..errors import StorageFailed
 from ..transports.transport import StoredMessage
-from .streams import DEAD_CONTENT, DurableStreams
+from ._durable_streams import DEAD_CONTENT, DurableStreams
 
 if TYPE_CHECKING:
-    from .arrivals import LargeJob
-    from .bus import Bus
+    from ._bus import Bus
+    from ._large_receive import LargeJob
 
 REST = "rest"
 """In the subject of what is no letter of its own."""

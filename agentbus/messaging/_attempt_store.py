@@ -13,8 +13,8 @@ from hashlib import blake2b
 
 from ..errors import Conflict, StorageFailed
 from ..transports.transport import Job
-from .attempts import Attempts, Event, decode_page, encode_page
-from .bus import Bus
+from ._bus import Bus
+from ._retry_policy import Attempts, Event, decode_page, encode_page
 
 PAGES = 64
 ENTRIES = 128

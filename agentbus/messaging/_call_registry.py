@@ -13,14 +13,14 @@ from itertools import repeat
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, NoResponders
-from .call import WITHOUT_FRAMES, Call, R, parse_reply
-from .deadlines import DeadlineQueue
-from .gathering import GatherCall, Replies, Reply
-from .messages import MAX_FRAME_MESSAGES, Frame
-from .unheard import Unheard
+from ._deadline_queue import DeadlineQueue
+from ._gather_call import GatherCall, Replies, Reply
+from ._no_responders import Unheard
+from ._request_call import WITHOUT_FRAMES, Call, R, parse_reply
+from ._serialization import MAX_FRAME_MESSAGES, Frame
 
 if TYPE_CHECKING:
-    from .port import Port
+    from ._port import Port
 
 __all__ = ["WITHOUT_FRAMES", "Call", "Calls", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
 

@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Protocol
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, SchemaMismatch
-from .deadlines import Bucket, DeadlineQueue
-from .inbound import Inbound
-from .messages import Credit, Frame, Left, Signs
+from ._deadline_queue import Bucket, DeadlineQueue
+from ._inbound_message import Inbound
+from ._serialization import Credit, Frame, Left, Signs
 
 if TYPE_CHECKING:
-    from .port import Port
+    from ._port import Port
 
 FIRST_S = 0.025
 """Seconds between two looks while there are new requests."""

@@ -18,9 +18,9 @@ from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
 from ._notes import resume
-from .call import Call, Responder
-from .messages import FAILURE_TYPE, Credit, LastPart, as_error
-from .port import PATIENT, TIMED, Port
+from ._port import PATIENT, TIMED, Port
+from ._request_call import Call, Responder
+from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error
 
 WINDOW = 64
 """What the parts may cost that a writer is ahead of its reader at first, and of a slow one for ever."""

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
-from .ear import Ear
-from .handing import is_plain
-from .inbound import Inbound
-from .messages import LARGE_TYPE, MAX_DEADLINE_MS, Cause, Frame, serialize
+from ._handing import is_plain
+from ._inbound_message import Inbound
+from ._serialization import LARGE_TYPE, MAX_DEADLINE_MS, Cause, Frame, serialize
+from ._subscription import Ear
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from .bus import Bus
-    from .call import Call
-    from .handing import Handing
-    from .lanes import Lane
-    from .port import Route
+    from ._batching import Lane
+    from ._bus import Bus
+    from ._handing import Handing
+    from ._port import Route
+    from ._request_call import Call
 
 LONGEST_S = MAX_DEADLINE_MS / 1000
 """The longest time that a request can say."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from .inbound import Inbound, Listener
-from .messages import LARGE_TYPE, Frame
+from ._inbound_message import Inbound, Listener
+from ._serialization import LARGE_TYPE, Frame
 
 if TYPE_CHECKING:
     from ..transports.transport import Headers
-    from .bus import Bus
-    from .near import Answering
+    from ._bus import Bus
+    from ._near import Answering
 
     Find = Callable[[str], Answering | None]
 

@@ -15,7 +15,7 @@ from ..wire.v1.durable_pb2 import ReturnedEvent
 from ..wire.v1.failure_pb2 import AgentFailed, Failure
 from ..wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs
 from ..wire.v1.large_pb2 import LargeMessage
-from .frames import (
+from ._frames import (
     CAUSE_BYTES,
     EPOCH_CHANCE_BITS,
     MAX_DEADLINE_MS,
@@ -163,7 +163,7 @@ def parse_json(kind: type[M], body: bytes) -> M:
 
     from google.protobuf import json_format
 
-    from .json_names import check_names, parse_with_loose_times
+    from ._json_validation import check_names, parse_with_loose_times
 
     if body.lstrip()[:1] != b"{" and not full_name(kind).startswith("google.protobuf."):
         raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it begins without a brace")

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from ..errors import NotYetTrusted, SchemaMismatch, Unauthorized
 from ..limits import FLOOD, INVALID
-from .inbound import Inbound, is_json
-from .messages import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
+from ._inbound_message import Inbound, is_json
+from ._serialization import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
 
 if TYPE_CHECKING:
     from ..transports.transport import Headers, Job, Opened
-    from .bus import Bus
+    from ._bus import Bus
 
 
 class Reading:

@@ -28,13 +28,14 @@ from ..errors import (
 )
 from ..subjects import check_name, check_topic
 from ..transports.transport import Gathering, Stored
+from ._backpressure import Pacer
+from ._batching import Lane
+from ._bus import Bus
+from ._call_registry import LOOK_S, Call, GatherCall, Replies, parse_reply
 from ._default_package import warn_of_default_package
-from .bus import Bus
-from .calls import LOOK_S, Call, GatherCall, Replies, parse_reply
-from .gathering import NamedCall
-from .inbound import ANSWER
-from .lanes import Lane
-from .messages import (
+from ._gather_call import NamedCall
+from ._inbound_message import ANSWER
+from ._serialization import (
     FAILURE_TYPE,
     MAX_DEADLINE_MS,
     Asking,
@@ -45,10 +46,9 @@ from .messages import (
     serialize,
     to_failure,
 )
-from .pacing import Pacer
 
 if TYPE_CHECKING:
-    from .event_writer import EventWriter
+    from ._durable_publisher import EventWriter
 
 R = TypeVar("R", bound=Message)
 K = TypeVar("K")
@@ -260,7 +260,7 @@ class Port:
 
     def keep_writer(self, message: Message, topic: str) -> None:
         """Keeps a writer for further events of that type and topic. One was stored, so their stream is known."""
-        from .event_writer import EventWriter  # most nodes have no durable events
+        from ._durable_publisher import EventWriter  # most nodes have no durable events
 
         lane, transport, together = self.durable_lane(message, topic, 0), self.bus.transport, None
         if self.bus.guard is None and isinstance(transport, Gathering):

@@ -13,12 +13,12 @@ from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..errors import AgentBusError, ContentFailed, PayloadTooLarge
-from .messages import LargeMessage
+from ._serialization import LargeMessage
 
 if TYPE_CHECKING:
-    from .call import Call
-    from .messages import Cause
-    from .port import Port, Route
+    from ._port import Port, Route
+    from ._request_call import Call
+    from ._serialization import Cause
 
 MOST = 64 << 20
 """Bytes of the largest message: what a mailbox has room for by default, and protobuf reads well."""

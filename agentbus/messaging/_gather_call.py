@@ -15,8 +15,8 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
-from .call import Call, Responder
-from .messages import FAILURE_TYPE, as_error
+from ._request_call import Call, Responder
+from ._serialization import FAILURE_TYPE, as_error
 
 R = TypeVar("R", bound=Message)
 

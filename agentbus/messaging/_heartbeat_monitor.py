@@ -18,11 +18,11 @@ from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, SchemaMismatch, SubjectError
 from ..subjects import check_name
-from .call import Call, Responder
-from .messages import Frame, Left, Pace, Signs
+from ._request_call import Call, Responder
+from ._serialization import Frame, Left, Pace, Signs
 
 if TYPE_CHECKING:
-    from .bus import Bus
+    from ._bus import Bus
 
 SILENCE_S = 3.0
 """Seconds without a sign of life after which an agent is taken for lost."""

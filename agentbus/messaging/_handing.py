@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Protocol, cast
 
 from ..transports.transport import Receiver, Subscription, Transport
-from .messages import Cause, Frame
+from ._serialization import Cause, Frame
 
 Take = Callable[[str, Frame, str], None]
 """Takes a frame that was handed over: its subject, the frame, and where answers go."""

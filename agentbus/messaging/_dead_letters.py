@@ -16,12 +16,8 @@ from typing import TypeVar
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
 from ..transports.stored import MESSAGE_ID
 from ..transports.transport import Inspecting, Job, StoredMessage
-from .arrivals import LargeJob
-from .dead_content import give_back, keep_content, kept_content
-from .inbound import header
-from .messages import ReturnedEvent
-from .port import Port
-from .streams import (
+from ._dead_letter_payloads import give_back, keep_content, kept_content
+from ._durable_streams import (
     DEAD_ATTEMPTS,
     DEAD_BEHAVIOR,
     DEAD_BODY,
@@ -33,6 +29,10 @@ from .streams import (
     DEAD_SEQUENCE,
     DurableStreams,
 )
+from ._inbound_message import header
+from ._large_receive import LargeJob
+from ._port import Port
+from ._serialization import ReturnedEvent
 
 _OWN = "Agentbus-Dead-"
 _REST = "rest"

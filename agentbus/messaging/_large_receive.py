@@ -22,13 +22,13 @@ from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ..transports.transport import Job, JobView
-from .call import Call
-from .departures import MOST, SLOWEST, Carrier, check_size, unkept
-from .inbound import Inbound, Listener
-from .messages import LARGE_TYPE, Frame, LargeMessage
+from ._inbound_message import Inbound, Listener
+from ._large_send import MOST, SLOWEST, Carrier, check_size, unkept
+from ._request_call import Call
+from ._serialization import LARGE_TYPE, Frame, LargeMessage
 
 if TYPE_CHECKING:
-    from .port import Port
+    from ._port import Port
 
 ROOM = 2 * MOST
 """Bytes of the messages that are fetched at once, or were and wait for an earlier one."""

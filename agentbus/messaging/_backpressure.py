@@ -14,11 +14,11 @@ import asyncio
 from typing import TYPE_CHECKING, Protocol
 
 from ..errors import AgentBusError, NoResponders
-from .call import Call
-from .messages import FAILURE_TYPE, Pace
+from ._request_call import Call
+from ._serialization import FAILURE_TYPE, Pace
 
 if TYPE_CHECKING:
-    from .port import Port
+    from ._port import Port
 
 STEP = 512 * 1024
 """Bytes after which a sign is asked for."""

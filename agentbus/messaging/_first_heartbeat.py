@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders
-from .call import Call
-from .messages import Pace
-from .pacing import Question
+from ._backpressure import Question
+from ._request_call import Call
+from ._serialization import Pace
 
 if TYPE_CHECKING:
-    from .bus import Bus
+    from ._bus import Bus
 
 SILENCE_S = 3.0
 """Seconds without a sign after which the broker is asked."""

@@ -11,10 +11,10 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from .frames import Frame
+from ._frames import Frame
 
 if TYPE_CHECKING:
-    from .bus import Bus
+    from ._bus import Bus
 
 PAUSE_S = 0.25
 """Seconds between two looks for a link, and before an answer that nobody has got is sent again."""
