@@ -43,8 +43,8 @@ if TYPE_CHECKING:
     )
     from .messaging._gather_call import Replies, Reply
     from .peers import Peer, PeerId, PeerView
-    from .runtime.node import Node
-    from .runtime.running import run
+    from .runtime._node import Node
+    from .runtime._run import run
     from .transports.stream_values import StreamLimits
 
 __all__ = [

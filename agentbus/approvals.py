@@ -1,6 +1,6 @@
 """Calls that wait for a person: the question, and the Protocol of the desk that asks it.
 
-A node holds such a call back (`runtime.approval_worker`) and asks a desk, `agentbus.security.approvals`. The desk
+A node holds such a call back (`runtime._approval_worker`) and asks a desk, `agentbus.security.approvals`. The desk
 decides who may approve, and verifies it. Tools of language models wait for a desk, too
 (`conversations.tools.approving`). Pure.
 

@@ -108,19 +108,19 @@ print(*sys.modules)
 
 def test_a_plain_node_imports_only_what_it_uses() -> None:
     loaded = set(python(PLAIN).split())
-    assert {"agentbus.runtime.request_worker", "nats"} <= loaded
+    assert {"agentbus.runtime._request_worker", "nats"} <= loaded
     others = {
         "agentbus.agents.policies",
         "agentbus.bidding.negotiation",
         "agentbus.content.service",
         "agentbus.declared.message",
         "agentbus.messaging._dead_letters",
-        "agentbus.runtime.approval_worker",
-        "agentbus.runtime.bidder",
-        "agentbus.runtime.computing",
-        "agentbus.runtime.durable_worker",
-        "agentbus.runtime.lifecycle",
-        "agentbus.runtime.ticker",
+        "agentbus.runtime._approval_worker",
+        "agentbus.runtime._bidder",
+        "agentbus.runtime._executor",
+        "agentbus.runtime._durable_worker",
+        "agentbus.runtime._lifecycle_hooks",
+        "agentbus.runtime._periodic_tasks",
         "agentbus.transports.embedded.server",
         "rich",
         "structlog",

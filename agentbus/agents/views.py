@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from ..observability.activity import Activity
     from ..observability.statistics import NodeStatistics
     from ..peers import Electorate, PeerView
-    from ..runtime.failure_reports import Reporting
-    from ..runtime.routes import Routes
-    from ..runtime.worker import Worker
+    from ..runtime._behavior_worker import Worker
+    from ..runtime._failure_reports import Reporting
+    from ..runtime._shared_subscriptions import Routes
     from ..subjects import Subjects
     from .agent import Agent
     from .middleware import Middleware
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class AgentView(Protocol):
-    """An agent that runs on a node, for its contexts, workers, bidders and subscriptions. `runtime.cell` and its
+    """An agent that runs on a node, for its contexts, workers, bidders and subscriptions. `runtime._agent_runner` and its
     `agent_host` implement it.
 
     Attributes:
@@ -162,7 +162,7 @@ class AgentView(Protocol):
 
 
 class NodeView(Protocol):
-    """A node, for the agents that it hosts. `runtime.node` implements it."""
+    """A node, for the agents that it hosts. `runtime._node` implements it."""
 
     name: str
     epoch: int

@@ -7,4 +7,4 @@ from typing import TYPE_CHECKING
 if not TYPE_CHECKING:
     from .._moved import served
 
-    __getattr__ = served(__name__, "agentbus.runtime.bidder", "HELD", "OPEN", "Bidder", "Bidding", "OpenBid")
+    __getattr__ = served(__name__, "agentbus.runtime._bidder", "HELD", "OPEN", "Bidder", "Bidding", "OpenBid")

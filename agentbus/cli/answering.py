@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from agentbus.errors import AgentBusError, AgentNotFound
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 
 from .addressing import find_endpoint
 from .describing import described_by, learn_signed

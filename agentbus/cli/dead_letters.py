@@ -17,7 +17,7 @@ from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
 from agentbus.messaging._inbound_message import is_json
 from agentbus.observability import logs
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 
 from . import output
 from .answering import link_of

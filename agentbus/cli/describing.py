@@ -21,8 +21,8 @@ from .link import Link, linked
 from .services import Service, read_services
 
 if TYPE_CHECKING:
-    from agentbus.runtime.identity_protocol import NodeIdentity
-    from agentbus.runtime.node import Node
+    from agentbus.runtime._identity_protocol import NodeIdentity
+    from agentbus.runtime._node import Node
 
     from .decoding import Seen
 

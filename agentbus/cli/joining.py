@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
 from agentbus.observability import logs
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 
 from .link import START_S, own_name
 

@@ -21,7 +21,7 @@ from agentbus.load.generator import Generator
 from agentbus.load.rates import Rate, read_rate
 from agentbus.load.trial import Plan, trial
 from agentbus.observability._terminal import printable
-from agentbus.runtime.signals import on_signal
+from agentbus.runtime._signals import on_signal
 
 from . import output
 from .failures import UsageError

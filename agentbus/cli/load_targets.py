@@ -26,7 +26,7 @@ from agentbus.load.generator import Sending
 from agentbus.load.hearers import Heard
 from agentbus.load.targets import Parts, Plain, Requests, Target
 from agentbus.messaging._call_registry import WITHOUT_FRAMES
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 
 from .addressing import DISCOVERY_S
 from .answering import endpoint_of, link_of

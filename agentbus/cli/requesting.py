@@ -16,7 +16,7 @@ from agentbus.agents.answers import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
 from agentbus.observability import logs
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 from agentbus.transports.transport import LinkState
 
 from .link import connect_s, link_watcher, unfinished

@@ -73,8 +73,8 @@ def _warn(realm: RealmFolder) -> None:
 
 async def _serve(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.observability import logs
-    from agentbus.runtime.node import Node
-    from agentbus.runtime.running import until_stopped
+    from agentbus.runtime._node import Node
+    from agentbus.runtime._run import until_stopped
     from agentbus.security.enroller.service import Enroller
     from agentbus.security.identity import Identity
     from agentbus.security.realm.folder import ENROLLER

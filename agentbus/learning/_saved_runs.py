@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from ..errors import ConfigurationError
-from ..runtime.node import Node
+from ..runtime._node import Node
 from .privacy._account import UNKNOWN, Account
 from .standby import Post
 from .standby.model import Record

@@ -17,7 +17,7 @@ from .round import Round, Terms
 from .weights import Bytes, Weights, packed
 
 if TYPE_CHECKING:
-    from ..runtime.node import Node
+    from ..runtime._node import Node
 
 LEAST_S = 0.001
 """Seconds that are left for a round at least, so that it ends by its own rules."""

@@ -13,7 +13,7 @@ from typing import Any
 
 from ..errors import AgentBusError, ConfigurationError, Conflict
 from ..given import count as whole_number
-from ..runtime.node import Node
+from ..runtime._node import Node
 from ..subjects import check_name
 from ._identity import Identity, setting
 from ._layout import Layout, check_finite

@@ -13,7 +13,7 @@ from .codec import LearnerHere, LearnersQuery
 from .model import DIED, LATE
 
 if TYPE_CHECKING:
-    from ..runtime.node import Node
+    from ..runtime._node import Node
 
 FIRST_S = 0.25
 """Seconds for which answers to the first call are collected, so that a run begins soon."""

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from ..agents.sender import TIMEOUT_S
 from ..errors import AgentBusError
-from ..runtime.node import Node
+from ..runtime._node import Node
 from .generator import LATER, Generator, Sending
 from .hearers import Heard, Hearers
 from .targets import Messages, Target

@@ -17,7 +17,7 @@ from ..messaging._inbound_message import JSON_CONTENT
 from ..messaging._request_call import Call
 from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_TIME, PartsCall, Reading
-from ..runtime.node import Node
+from ..runtime._node import Node
 from .answerers import Answerers
 from .generator import Sending
 from .latency import Latencies

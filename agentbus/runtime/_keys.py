@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Protocol
 from ..agents.capabilities import locks
 from ..errors import AgentBusError, Busy, said
 from ..messaging._serialization import full_name
-from .key_turns import KeyTurns, Taken
-from .worker import answer
-from .workplaces import Workplaces
+from ._behavior_worker import answer
+from ._executor_registry import Workplaces
+from ._keyed_queue import KeyTurns, Taken
 
 if TYPE_CHECKING:
     from ..messaging._accepted_requests import Handling
     from ..messaging._inbound_message import Inbound
-    from .request_worker import RequestWorker
+    from ._request_worker import RequestWorker
 
 KeyOf = Callable[["Inbound", int], Hashable | None]
 

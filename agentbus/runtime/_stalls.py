@@ -10,7 +10,7 @@ from collections.abc import Callable
 from math import inf
 from typing import TYPE_CHECKING
 
-from .clean_context import CleanContexts
+from ._context_vars import CleanContexts
 
 if TYPE_CHECKING:
     from ..agents.specs import RpcSpec

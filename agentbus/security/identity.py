@@ -20,7 +20,7 @@ from typing import Self
 
 from ..agents.verbs import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
-from ..runtime.node import Node
+from ..runtime._node import Node
 from ..transports.nats.transport import Endpoint, NatsTransport
 from .credentials import Credentials
 from .electorate import Electorate

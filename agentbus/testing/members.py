@@ -12,7 +12,7 @@ from ..agents.middleware import Middleware
 from ..errors import ConfigurationError
 from ..limits import Limits
 from ..peers import PeerView
-from ..runtime.node import Node
+from ..runtime._node import Node
 from ..transports.memory.link import BROKER
 from ..transports.memory.transport import MemoryBroker
 from ..transports.transport import FrameGuard, StreamLimits

@@ -15,7 +15,7 @@ from typing import Any
 from ..agents.agent import Agent
 from ..agents.supervision import Supervision
 from ..errors import Closed
-from ..runtime.node import Node
+from ..runtime._node import Node
 from ..transports.memory.consumer import Pull
 from ..transports.memory.follower import Following
 from ..transports.memory.routes import Interest

@@ -14,7 +14,7 @@ from typing import Any, TypeVar, Unpack
 
 from ..agents.agent import Agent
 from ..errors import ConfigurationError
-from ..runtime.node import Node
+from ..runtime._node import Node
 from ..transports.memory.link import BROKER
 from ..transports.memory.transport import MemoryBroker
 from .event_log import EventLog

@@ -34,7 +34,7 @@ from agentbus.errors import (
     SchemaMismatch,
 )
 from agentbus.messaging._serialization import PLAIN, Failure, Frame, decode_frame, encode_frame
-from agentbus.runtime.bidder import HELD, OPEN
+from agentbus.runtime._bidder import HELD, OPEN
 from agentbus.testing import Simulation
 from agentbus.transports.memory.transport import MemoryTransport
 from agentbus.transports.transport import Headers

@@ -24,9 +24,9 @@ from pathlib import Path
 
 NEEDED = (
     "agentbus.cli",
-    "agentbus.runtime.node",
+    "agentbus.runtime._node",
     "agentbus.observability.logs",
-    "agentbus.runtime.running",
+    "agentbus.runtime._run",
     "agentbus.security",
     "agentbus.security.realm.folder",
     "agentbus.transports.memory",

@@ -16,8 +16,16 @@ from agentbus.cli.causes import Chain
 from agentbus.errors import Busy
 from agentbus.messaging._cause_history import LEFT_TYPE, Causes, SentAnswer, SentMessage
 from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure
-from agentbus.runtime.cause_protocol import MOST_ASKED, End, found, question_about, questions_for_answers, read, written
-from agentbus.runtime.explaining import BATCH, WAITING, Explainer
+from agentbus.runtime._cause_protocol import (
+    MOST_ASKED,
+    End,
+    found,
+    question_about,
+    questions_for_answers,
+    read,
+    written,
+)
+from agentbus.runtime._cause_responder import BATCH, WAITING, Explainer
 from tests.waiting import until
 from tests.wire import wire
 

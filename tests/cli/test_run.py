@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.cli.commands import run
-from agentbus.runtime.node import DRAIN_S
+from agentbus.runtime._node import DRAIN_S
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from tests.cli.commands import agentbus, end, line, line_with, python, running
 from tests.nats_server import NatsServer

@@ -16,7 +16,7 @@ from agentbus.cli.cause_tree import Tree
 from agentbus.cli.cause_words import rows
 from agentbus.cli.causes import Chain
 from agentbus.conversations import Ask, Model, Part, Usage, tool
-from agentbus.runtime.cause_protocol import found, written
+from agentbus.runtime._cause_protocol import found, written
 from agentbus.testing import Simulation
 from tests.ledger.test_deeds import copied, ledger, shown
 

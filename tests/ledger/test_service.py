@@ -36,7 +36,7 @@ from agentbus.ledger.codec import CosignReply, CosignRequest, HeldReply, HeldReq
 from agentbus.ledger.notes import Checkpoint, cosign, open_checkpoint, sign
 from agentbus.ledger.store import Store
 from agentbus.ledger.tiles import decode_bundle
-from agentbus.runtime import cell
+from agentbus.runtime import _agent_runner as cell
 from agentbus.testing import Simulation
 from agentbus.transports.transport import Transport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest

@@ -11,8 +11,8 @@ from agentbus import Agent, Context, on
 from agentbus.messaging._backpressure import STEP
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._serialization import Frame
-from agentbus.runtime.fair_mailbox import FairMailbox
-from agentbus.runtime.mailbox import Mailbox
+from agentbus.runtime._fair_mailbox import FairMailbox
+from agentbus.runtime._mailbox import Mailbox
 from agentbus.testing import Simulation
 
 

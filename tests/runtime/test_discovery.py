@@ -12,7 +12,7 @@ import pytest
 from agentbus import Agent, Context, Node, every, on, rpc
 from agentbus.errors import HandlerFailed
 from agentbus.observability.statistics import AgentStatistics, Counters
-from agentbus.runtime.discovery import AgentInfo, asked, describe, response, subjects
+from agentbus.runtime._discovery_protocol import AgentInfo, asked, describe, response, subjects
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.waiting import until
 from tests.wire import wire

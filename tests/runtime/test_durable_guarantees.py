@@ -271,7 +271,7 @@ async def test_who_blocks_the_loop_handles_its_job_once(url: str) -> None:
 
 
 async def test_the_latest_settled_events_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.runtime.durable_worker.SETTLED", 4)
+    monkeypatch.setattr("agentbus.runtime._durable_worker.SETTLED", 4)
     done: list[str] = []
     async with Node("memory://", agents={"j": Jobs(Counter[str](), done)}) as node:
         await order(node, *map(str, range(11)))

@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._serialization import Frame
-from agentbus.runtime.fair_mailbox import LINES, QUANTUM, FairMailbox
+from agentbus.runtime._fair_mailbox import LINES, QUANTUM, FairMailbox
 
 SENDERS = st.sampled_from("abcd")
 

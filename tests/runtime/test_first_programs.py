@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Node, rpc, run
 from agentbus.errors import AgentNotFound, Closed, ConfigurationError, DefinitionError, NoResponders
 from agentbus.membership import Membership
-from agentbus.runtime.namesakes import tell_of_namesakes
+from agentbus.runtime._duplicate_agents import tell_of_namesakes
 from agentbus.testing import Simulation
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from tests.cli.world import Echo

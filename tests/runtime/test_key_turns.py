@@ -13,8 +13,8 @@ from agentbus import Agent, Context, HandlerFailed, Node, Supervision, rpc
 from agentbus.errors import DefinitionError
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._serialization import Frame
-from agentbus.runtime.key_turns import KeyTurns
-from agentbus.runtime.mailbox import Mailbox
+from agentbus.runtime._keyed_queue import KeyTurns
+from agentbus.runtime._mailbox import Mailbox
 from tests.waiting import until
 
 

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._serialization import Frame
-from agentbus.runtime.mailbox import Mailbox, part
+from agentbus.runtime._mailbox import Mailbox, part
 
 
 def arrival(first: int, count: int) -> Inbound:

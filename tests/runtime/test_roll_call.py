@@ -6,7 +6,7 @@ import asyncio
 import json
 
 from agentbus import Agent, Node
-from agentbus.runtime.roll_call import AT_ONCE, MAX_QUESTIONS, RollCall
+from agentbus.runtime._discovery_responder import AT_ONCE, MAX_QUESTIONS, RollCall
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 

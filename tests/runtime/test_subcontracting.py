@@ -18,7 +18,7 @@ from agentbus.bidding.negotiation import Terms
 from agentbus.bidding.proposals import AWARD, PROPOSAL, SUBCONTRACTED, Proposal, Subcontracted
 from agentbus.errors import AllFailed, InvalidBid, NoBids, Refused, SchemaMismatch
 from agentbus.messaging._serialization import PLAIN, Frame, decode_frame, encode_frame
-from agentbus.runtime.subcontracting import WAITING
+from agentbus.runtime._subcontracting import WAITING
 from agentbus.testing import Simulation
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
 from tests.wire import DEFAULT, wire

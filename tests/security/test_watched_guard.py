@@ -12,7 +12,7 @@ from agentbus.healing.model import Belief, Life
 from agentbus.limits import Rate
 from agentbus.messaging._serialization import SEALED
 from agentbus.peers import Peer, Standing
-from agentbus.runtime.fair_mailbox import FairMailbox
+from agentbus.runtime._fair_mailbox import FairMailbox
 from agentbus.security.electorate import Electorate, EpochSet, Seat, signed_epoch_set
 from agentbus.security.scores import Level, Scorekeeper
 from examples.climate.v1.climate_pb2 import Reading

@@ -10,7 +10,7 @@ import pytest
 
 from agentbus import Agent, Context, every, on, on_start, rpc
 from agentbus.errors import Closed, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
-from agentbus.runtime.node import EPOCH_CHANCE_BITS
+from agentbus.runtime._node import EPOCH_CHANCE_BITS
 from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 

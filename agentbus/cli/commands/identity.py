@@ -309,7 +309,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     from time import time
 
     from agentbus.observability import logs
-    from agentbus.runtime.node import Node
+    from agentbus.runtime._node import Node
     from agentbus.security.admission import Challenge
     from agentbus.security.credentials import Credentials, read_secret
     from agentbus.security.enroller.tokens import read_token, read_voucher
@@ -344,7 +344,7 @@ def _rotate(arguments: Namespace) -> int:
 
     from agentbus.errors import DeadlineExceeded
     from agentbus.observability import logs
-    from agentbus.runtime.node import Node
+    from agentbus.runtime._node import Node
     from agentbus.security.credentials import Credentials
     from agentbus.security.identity import Identity
     from agentbus.security.keys import KeyPair

@@ -81,7 +81,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Sends, and tells what came of it."""
-    from agentbus.runtime.running import on_best_loop
+    from agentbus.runtime._run import on_best_loop
 
     from ..load_command import Command
 

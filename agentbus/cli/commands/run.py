@@ -50,7 +50,7 @@ def configure(parser: ArgumentParser) -> None:
 def execute(arguments: Namespace) -> int:
     """Makes the agents and hosts them."""
     from agentbus.observability import logs
-    from agentbus.runtime.running import on_best_loop
+    from agentbus.runtime._run import on_best_loop
 
     from ..agent_words import make_agents
 
@@ -62,8 +62,8 @@ def execute(arguments: Namespace) -> int:
 
 
 async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
-    from agentbus.runtime.node import Node
-    from agentbus.runtime.running import host
+    from agentbus.runtime._node import Node
+    from agentbus.runtime._run import host
 
     from ..output import record
 

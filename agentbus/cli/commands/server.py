@@ -112,7 +112,7 @@ def _options(arguments: Namespace) -> ServerOptions:
 
 
 async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> int:
-    from agentbus.runtime.running import until_stopped
+    from agentbus.runtime._run import until_stopped
     from agentbus.transports.embedded.foreground import serve
 
     async with serve(folder, host=arguments.host, port=arguments.port, options=options) as server:

@@ -9,8 +9,8 @@ from contextlib import AsyncExitStack
 from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
 from agentbus.observability import logs
-from agentbus.runtime.node import Node
-from agentbus.runtime.running import until_stopped
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import until_stopped
 
 from ..acts import tell
 from ..output import note

@@ -164,7 +164,7 @@ def with_node(
     import asyncio
 
     from agentbus.observability import logs
-    from agentbus.runtime.node import Node
+    from agentbus.runtime._node import Node
 
     async def run() -> T:
         link = {"realm": arguments.realm, "identity": arguments.identity}

@@ -13,8 +13,8 @@ from ...agents.context import Context
 from ...agents.marks import BRINGS
 from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
-from ...runtime.computing import Workplace
-from ...runtime.worker import let_go
+from ...runtime._behavior_worker import let_go
+from ...runtime._executor import Workplace
 from ..chat import Offer
 from ._waiting import Clock
 from .approving import wait_for

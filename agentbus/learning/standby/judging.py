@@ -10,7 +10,7 @@ from ...messaging._serialization import Pace
 from ...storage.leases import Holder
 
 if TYPE_CHECKING:
-    from ...runtime.node import Node
+    from ...runtime._node import Node
 
 GONE = 3
 """After so many looks in a row at which nobody listened on a coordinator's node, it has ended. A node that has lost its

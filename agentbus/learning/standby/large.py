@@ -12,7 +12,7 @@ from ..weights import pack
 from .model import Record, Saved
 
 if TYPE_CHECKING:
-    from ...runtime.node import Node
+    from ...runtime._node import Node
 
 NEEDED_S = 15.0
 """Seconds for which a coordinator that stands by is believed to need the weights, after it has said so."""

@@ -22,7 +22,7 @@ from .records import RETRY_S, Records
 from .turn import CONFIG, Turn
 
 if TYPE_CHECKING:
-    from ...runtime.node import Node
+    from ...runtime._node import Node
 
 BUCKET = "checkpoints"
 """The bucket, which each realm has; agents may write the keys below their own name."""

@@ -15,7 +15,7 @@ from .judging import Judge
 from .records import RETRY_S
 
 if TYPE_CHECKING:
-    from ...runtime.node import Node
+    from ...runtime._node import Node
 
 T = TypeVar("T")
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.5, stale_s=12.0)

@@ -11,7 +11,7 @@ from agentbus.conversations import Ask, Part
 from agentbus.conversations.budgets import Budget, declare, list_budgets, reserve
 from agentbus.conversations.chat import Usage
 from agentbus.errors import BudgetExceeded, ConfigurationError, StorageFailed
-from agentbus.runtime.node import Node
+from agentbus.runtime._node import Node
 from agentbus.testing import Simulation
 
 from .world import ONE, spend, spender

@@ -23,7 +23,7 @@ from agentbus.errors import (
     Refused,
     Unauthorized,
 )
-from agentbus.runtime.discovery import response
+from agentbus.runtime._discovery_protocol import response
 from agentbus.security import Enrolment, KeyPair, signed_enrolment
 from agentbus.security.approvals import (
     AnswerRequest,

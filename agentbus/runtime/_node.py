@@ -46,18 +46,18 @@ from ..peers import Electorate, PeerProvider, PeerView
 from ..subjects import Subjects, check_name
 from ..transports import open_transport
 from ..transports.transport import FrameGuard, LinkState, StreamLimits, Transport
-from .connection import Connection
-from .course import Course
-from .discovery import AgentInfo
-from .forks import nodes
-from .given_agents import check_agent, check_agents, check_url
-from .hosted import EVENTS_S, HostedAgents
-from .identity_protocol import NodeIdentity, whose
-from .presence import Presence
-from .roles import plays
+from ._agent_registry import EVENTS_S, HostedAgents
+from ._agent_validation import check_agent, check_agents, check_url
+from ._discovery_protocol import AgentInfo
+from ._discovery_service import Presence
+from ._fork_detection import nodes
+from ._identity_protocol import NodeIdentity, whose
+from ._node_connection import Connection
+from ._node_state import Course
+from ._provider_roles import plays
 
 if TYPE_CHECKING:
-    from .cell import AgentCell
+    from ._agent_runner import AgentCell
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 

@@ -10,7 +10,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .worker import Worker
+    from ._behavior_worker import Worker
 
 TURNS = 4
 """Turns of the event loop in which a task looks for another request before it ends."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Literal
 
 from ..errors import AgentStopped, Closed
-from .signals import on_signal
+from ._signals import on_signal
 
 State = Literal["new", "starting", "running", "stopping", "stopped"]
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from ..messaging._inbound_message import Inbound
 
 if TYPE_CHECKING:
-    from .mailbox import Mailbox
+    from ._mailbox import Mailbox
 
 Taken = tuple[Inbound, int]
 """A request: its frame, and its place there."""

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 if TYPE_CHECKING:
     from ..agents.agent import Agent
-    from .node import Node
+    from ._node import Node
 
 _classes: WeakValueDictionary[tuple[str, str], type[Agent]] = WeakValueDictionary()
 """By module and name, the last class of this process that was hosted."""

@@ -19,18 +19,18 @@ from ..agents.agent import Agent, mark_hosted, renew
 from ..agents.supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
 from ..observability.statistics import AgentStatistics, Counters
-from .agent_host import AgentHost, State
-from .intake import Intake
-from .source import source_of
-from .worker import EventWorker, failure_of, let_go, settle
-from .workplaces import Workplaces
+from ._agent_host import AgentHost, State
+from ._behavior_worker import EventWorker, failure_of, let_go, settle
+from ._dispatcher import Intake
+from ._executor_registry import Workplaces
+from ._source_digest import source_of
 
 if TYPE_CHECKING:
     from ..agents.views import NodeView
     from ..messaging._port import Port
-    from .companion import Companion
-    from .lifecycle import Life
-    from .ticker import Ticker
+    from ._background_task import Companion
+    from ._lifecycle_hooks import Life
+    from ._periodic_tasks import Ticker
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler has to end. Stop hooks and lifespans have this time or `drain_s`, the longer one."""
@@ -145,7 +145,7 @@ class AgentCell(AgentHost):
                     self._bind()
                     step = "on_start"
                 if self.behaviors.has_life:
-                    from .lifecycle import Life
+                    from ._lifecycle_hooks import Life
 
                     closing_s = max(HOOK_S, self._node.drain_s)
                     self._life = Life(self, self.agent, self._failed_at_last, self._broke, HOOK_S, closing_s)
@@ -180,14 +180,14 @@ class AgentCell(AgentHost):
     def _run(self) -> None:
         self._become("running")
         if self.behaviors.every:
-            from .ticker import Ticker
+            from ._periodic_tasks import Ticker
 
             self._tickers = tuple(
                 Ticker(self, spec, getattr(self.agent, spec.name), self.ticks.setdefault(spec.name, Counters()))
                 for spec in self.behaviors.every
             )
         if beside := [spec.name for spec in self.behaviors.lifespans if spec.beside]:
-            from .companion import Companion
+            from ._background_task import Companion
 
             self._companions = tuple(
                 Companion(self, name, getattr(self.agent, name), self._returned, self._companion_failed)
@@ -218,7 +218,7 @@ class AgentCell(AgentHost):
 
     def _broke(self, behavior: str, error: Exception) -> None:
         """A lifespan has ended before its agent, which can't go on without what it opened."""
-        from .lifecycle import UNCLAIMED_S
+        from ._lifecycle_hooks import UNCLAIMED_S
 
         loop = self.port.bus.loop
         if self.state == "starting":

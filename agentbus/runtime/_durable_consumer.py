@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..agents.specs import OnSpec
     from ..messaging._bus import Bus
     from ..messaging._inbound_message import Inbound
-    from .durable_worker import DurableWorker
+    from ._durable_worker import DurableWorker
 
 OPERATOR = "operator"
 

@@ -16,14 +16,14 @@ from ..errors import AgentBusError
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
 from ..subjects import Subjects
-from .discovery import AgentInfo, asked, response, subjects
-from .explaining import Explainer
-from .roll_call import RollCall
+from ._cause_responder import Explainer
+from ._discovery_protocol import AgentInfo, asked, response, subjects
+from ._discovery_responder import RollCall
 
 if TYPE_CHECKING:
     from ..messaging._cause_history import Causes
     from ..transports.transport import Headers, Subscription, Transport
-    from .cell import AgentCell
+    from ._agent_runner import AgentCell
 
 
 class Presence:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from .mailbox import part
+from ._mailbox import part
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus

@@ -19,9 +19,9 @@ from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
 from ..messaging._notes import send_note
 from ..messaging._serialization import Signs, full_name, sender_of
-from .mailbox import part
-from .request_worker import RequestWorker
-from .worker import answer
+from ._behavior_worker import answer
+from ._mailbox import part
+from ._request_worker import RequestWorker
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -10,7 +10,7 @@ from ..agents.verbs import Speaker
 from ..errors import Closed
 
 if TYPE_CHECKING:
-    from .node import Node
+    from ._node import Node
 
 nodes: WeakSet[Node] = WeakSet()
 """Those that have connected."""

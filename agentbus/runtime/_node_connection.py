@@ -20,14 +20,14 @@ from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamWatch
 from ..subjects import Subjects
 from ..transports.transport import FrameGuard, StreamLimits, Transport
-from .clean_context import CleanContexts
-from .failure_reports import Reporting
-from .routes import Routes
+from ._context_vars import CleanContexts
+from ._failure_reports import Reporting
+from ._shared_subscriptions import Routes
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-    from .identity_protocol import NodeIdentity
+    from ._identity_protocol import NodeIdentity
 
 
 class Connection:

@@ -22,7 +22,7 @@ from ..bidding.job_records import WINDOW_S, JobRecords
 from ..bidding.negotiation import Terms, invalid
 from ..bidding.proposals import subcontracted
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
-from .worker import answer
+from ._behavior_worker import answer
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -23,13 +23,13 @@ from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, Handling, 
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import full_name
+from ._behavior_worker import SLICE_S, Worker, answer, failure_of
+from ._keyed_queue import Taken
 from ._keys import NodeKeys, RealmKeys
+from ._mailbox import begun_now
+from ._next_turns import NextTurns
 from ._stalls import QueueTimer
-from .key_turns import Taken
-from .mailbox import begun_now
-from .next_turns import NextTurns
-from .speech import SpeakingContext, Speech, Spoken, speech_for
-from .worker import SLICE_S, Worker, answer, failure_of
+from ._stream_writer import SpeakingContext, Speech, Spoken, speech_for
 
 WAITED_S = FIRST_S
 """Seconds in a queue from which on a handler is told that its deadline counts from its begin."""

@@ -20,13 +20,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..errors import Busy, DefinitionError
-from .computing_program import Result, result_of
-from .short_turns import SHORT_TURNS
-from .threads import in_thread
+from ._switch_interval import SHORT_TURNS
+from ._thread_pool import in_thread
+from ._worker_process_main import Result, result_of
 
 if TYPE_CHECKING:  # few agents need processes
     from ..agents.views import Handled
-    from .computing_process import ComputingProcess
+    from ._worker_process import ComputingProcess
 
 
 ANSWER_S = 0.05
@@ -171,7 +171,7 @@ class Workplace:
         if not process:
             self._in_thread(ended, name, lambda: _in_short_turns(context, function, args))
             return _nothing
-        from .computing_process import ComputingProcess
+        from ._worker_process import ComputingProcess
 
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
@@ -212,7 +212,7 @@ class Workplace:
 
 def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], process: bool) -> Result:
     if process:
-        from .computing_process import packed
+        from ._worker_process import packed
 
         try:
             packed(name, function, args)
@@ -227,7 +227,7 @@ def _in_short_turns(context: Context, function: Callable[..., Any], args: tuple[
 
 
 def _in_process(there: ComputingProcess, name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
-    from .computing_process import packed
+    from ._worker_process import packed
 
     try:
         return there.run(name, packed(name, function, args))

@@ -15,7 +15,7 @@ from ..errors import AgentBusError
 from ..transports.transport import Headers
 
 if TYPE_CHECKING:
-    from .node import Node
+    from ._node import Node
 
 ANSWER_S = 2.0
 """Seconds in which other nodes must answer."""

@@ -23,9 +23,9 @@ from ..messaging._large_send import MOST
 from ..messaging._port import serialize
 from ..messaging._serialization import LastPart, full_name
 from ..messaging._stream_reader import cost
+from ._behavior_worker import SLICE_S, answer
 from ._generators import drive
 from ._stalls import UnreadTimer
-from .worker import SLICE_S, answer
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from ..agents.context import Context
 from ..errors import said
-from .clean_context import CleanContexts
-from .worker import failure_of
+from ._behavior_worker import failure_of
+from ._context_vars import CleanContexts
 
 if TYPE_CHECKING:
     from ..agents.specs import EverySpec

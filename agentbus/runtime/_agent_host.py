@@ -11,11 +11,11 @@ from ..agents.agent import Agent, policy_of
 from ..agents.middleware import Handler, stack
 from ..agents.specs import Behaviors, OnSpec, PolicySpec, RpcSpec
 from ..observability.statistics import NodeStatistics
-from .discovery import describe
-from .request_worker import RequestWorker
-from .speech import in_parts
-from .worker import EventWorker, Worker
-from .workplaces import Workplaces
+from ._behavior_worker import EventWorker, Worker
+from ._discovery_protocol import describe
+from ._executor_registry import Workplaces
+from ._request_worker import RequestWorker
+from ._stream_writer import in_parts
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ..messaging._port import Port
     from ..observability.activity import Activity
     from ..peers import Electorate, PeerView
-    from .failure_reports import Reporting
+    from ._failure_reports import Reporting
 
 State = Literal["new", "starting", "running", "restarting", "stopping", "stopped", "failed"]
 
@@ -160,12 +160,12 @@ class AgentHost(ABC):
     def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> Worker:
         if isinstance(spec, OnSpec):
             if spec.durable:
-                from .durable_worker import DurableWorker
+                from ._durable_worker import DurableWorker
 
                 return DurableWorker(self, spec, handler)
             return EventWorker(self, spec, handler)
         if spec.approval:
-            from .approval_worker import ApprovedWorker
+            from ._approval_worker import ApprovedWorker
 
             return ApprovedWorker(self, spec, handler)
         return RequestWorker(self, spec, handler)

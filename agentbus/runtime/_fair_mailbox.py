@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ..agents.specs import MAILBOX_BYTES
-from .mailbox import Mailbox, Rejected, part
+from ._mailbox import Mailbox, Rejected, part
 
 if TYPE_CHECKING:
     from ..limits import Principal

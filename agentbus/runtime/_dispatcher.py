@@ -21,14 +21,14 @@ from ..limits import Buckets, Rate
 from ..messaging._default_package import warn_of_default_package
 from ..messaging._serialization import Pace, full_name, parse_json
 from ..subjects import placed
+from ._behavior_worker import EventWorker, Worker, answer
 from ._replica_probe import ReplicaProbe
-from .worker import EventWorker, Worker, answer
 
 if TYPE_CHECKING:
     from ..messaging._inbound_message import Inbound, Listener
     from ..transports.transport import Consumption, Subscription
-    from .bidder import Bidder
-    from .routes import Cancel
+    from ._bidder import Bidder
+    from ._shared_subscriptions import Cancel
 
 PACE: str = Pace.DESCRIPTOR.full_name
 DESCRIBE = "agentbus.wire.v1.DescribeTypes"
@@ -121,8 +121,8 @@ class Intake:
 
     async def _consume(self, spec: OnSpec) -> None:
         """Begins to hear durable events."""
-        from .durable_intake import DurableIntake
-        from .durable_worker import DurableWorker
+        from ._durable_consumer import DurableIntake
+        from ._durable_worker import DurableWorker
 
         worker = self._host.worker_of(spec)
         assert isinstance(worker, DurableWorker)
@@ -132,7 +132,7 @@ class Intake:
     def _bid(self, worker: Worker, spec: PolicySpec, name: str) -> None:
         """Begins to hear calls for proposals."""
         from ..bidding.proposals import CALL, REJECTION
-        from .bidder import Bidder
+        from ._bidder import Bidder
 
         routes, subjects = self._realm.routes, self._realm.subjects
         bidder = Bidder(self._host, spec, worker.offer)

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from .computing import RunningCall, Workplace
+    from ._executor import RunningCall, Workplace
 
 
 class Workplaces:
@@ -27,7 +27,7 @@ class Workplaces:
         """The workplace of the agent of that name."""
         found = self.by_agent.get(agent)
         if found is None:
-            from .computing import Workplace
+            from ._executor import Workplace
 
             found = self.by_agent[agent] = Workplace(agent, self._bus.loop)
         return found

@@ -11,15 +11,15 @@ from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, NotConnected, Unauthorized
 from ..limits import Watcher
 from ..subjects import check_name
-from .cell import AgentCell
-from .forks import nodes
-from .given_agents import check_agent
-from .roles import plays
-from .twice import left_behind
+from ._agent_runner import AgentCell
+from ._agent_validation import check_agent
+from ._fork_detection import nodes
+from ._notebook_duplicates import left_behind
+from ._provider_roles import plays
 
 if TYPE_CHECKING:
     from ..agents.supervision import Supervision
-    from .node import Node
+    from ._node import Node
 
 EVENTS_S = 0.5
 """Seconds of a stop in which live events that wait are still handled."""

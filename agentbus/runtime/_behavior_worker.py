@@ -35,11 +35,11 @@ from ..messaging._accepted_requests import Handling
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name, parse_json
 from ..observability.statistics import Counters
-from .clean_context import CleanContexts
-from .fair_mailbox import FairMailbox
-from .key_turns import KeyTurns
-from .mailbox import Mailbox, part
-from .next_turns import Beginnings
+from ._context_vars import CleanContexts
+from ._fair_mailbox import FairMailbox
+from ._keyed_queue import KeyTurns
+from ._mailbox import Mailbox, part
+from ._next_turns import Beginnings
 
 Host = AgentView  # the former name
 

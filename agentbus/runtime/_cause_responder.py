@@ -71,7 +71,7 @@ class Explainer:
             self._next = loop.call_soon(self._turn)
 
     def _telling(self, question: bytes, reply: str) -> Iterator[None]:
-        from .cause_protocol import End, found, written
+        from ._cause_protocol import End, found, written
 
         entries = found(self._causes, question)
         if entries is None:

@@ -11,11 +11,11 @@ from ..agents.agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
 from ..observability import logs
-from .given_agents import check_agent
-from .identity_protocol import NodeIdentity
-from .namesakes import tell_of_namesakes
-from .node import Node
-from .signals import SIGNALS, on_signal
+from ._agent_validation import check_agent
+from ._duplicate_agents import tell_of_namesakes
+from ._identity_protocol import NodeIdentity
+from ._node import Node
+from ._signals import SIGNALS, on_signal
 
 __all__ = ["SIGNALS", "host", "on_best_loop", "run", "until_stopped"]
 

@@ -22,10 +22,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..agents.context import Context
-from .clean_context import CleanContexts
-from .ticker import apart, call
-from .worker import failure_of, let_go
-from .workplaces import Workplaces
+from ._behavior_worker import failure_of, let_go
+from ._context_vars import CleanContexts
+from ._executor_registry import Workplaces
+from ._periodic_tasks import apart, call
 
 if TYPE_CHECKING:
     from ..agents.agent import Agent

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from ..agents.context import Context
-from .clean_context import CleanContexts
-from .ticker import call
+from ._context_vars import CleanContexts
+from ._periodic_tasks import call
 
 if TYPE_CHECKING:
     from ..agents.views import AgentView

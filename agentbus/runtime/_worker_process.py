@@ -18,9 +18,9 @@ from contextlib import suppress
 from multiprocessing.connection import Connection
 from typing import Any
 
-from . import computing_program
+from . import _worker_process_main as computing_program
 from ._work_logs import log_settings, replay
-from .computing_program import GRACE_S, RESULT, SIGNALS, Result
+from ._worker_process_main import GRACE_S, RESULT, SIGNALS, Result
 
 LOOK_S = 1.0
 """Seconds between two looks at whether the process still runs."""

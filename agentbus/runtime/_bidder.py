@@ -36,8 +36,8 @@ from ..bidding.proposals import (
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame, full_name
-from .subcontracting import Reoffers, Won
-from .worker import answer
+from ._behavior_worker import answer
+from ._subcontracting import Reoffers, Won
 
 if TYPE_CHECKING:
     from ..agents.specs import PolicySpec
