@@ -9,17 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from agentbus._subjects import ALL, Subjects, check_name, check_subject, check_topic, matches, type_name, type_token
 from agentbus.errors import SubjectError
-from agentbus.subjects import (
-    ALL,
-    Subjects,
-    check_name,
-    check_subject,
-    check_topic,
-    matches,
-    type_name,
-    type_token,
-)
 
 CITY = Subjects("city")
 READING = "examples.climate.v1.Reading"

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from google.protobuf.message import Message
 
+from agentbus._subjects import Subjects
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame, full_name
-from agentbus.subjects import Subjects
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers, Transport
 

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
 
+from .._subjects import check_length, check_name
+from .._validation import check_duration
 from ..errors import (
     AgentBusError,
     ConfigurationError,
@@ -16,9 +18,7 @@ from ..errors import (
     SubjectError,
     meant,
 )
-from ..given import check_duration
 from ..messaging._serialization import Asking, full_name, instead, is_message_type
-from ..subjects import check_length, check_name
 from .agent import Agent, default_name
 from .specs import Endpoint
 

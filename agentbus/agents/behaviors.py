@@ -13,9 +13,9 @@ from typing import Any, Literal, TypeVar
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._subjects import ALL, check_topic
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
-from ..subjects import ALL, check_topic
 from .capabilities import turns
 from .decorator_arguments import (
     check_approval,

@@ -9,11 +9,11 @@ from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
 
+from .._subjects import check_name
+from .._validation import is_time
 from ..approvals import TWO_OF, names_of, two_of
 from ..errors import DefinitionError, SubjectError
-from ..given import is_time
 from ..messaging._serialization import instead, is_message_type
-from ..subjects import check_name
 from .marks import Rpc
 from .specs import UNREAD_S
 

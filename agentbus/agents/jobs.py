@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._validation import check_duration
 from ..bidding.job_records import WINDOW_S
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
-from ..given import check_duration
 from ..messaging._serialization import full_name, is_message_type
 from .arguments import check_team, is_number, rule_of
 from .loops import in_loop, is_elsewhere

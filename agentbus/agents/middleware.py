@@ -14,8 +14,8 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from .._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
-from ..given import check_duration
 from ..messaging._serialization import full_name
 from .context import Context
 

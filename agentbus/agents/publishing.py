@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import Message
 
+from .._subjects import check_subject, check_topic
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, SubjectError
 from ..messaging._batching import MESSAGE_BYTES
 from ..messaging._port import serialize
 from ..messaging._serialization import full_name
-from ..subjects import check_subject, check_topic
 from ..transports.transport import Stored
 from .arguments import check_recipient
 from .loops import in_loop, is_elsewhere

@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._subjects import check_name
 from ..errors import DeadlineExceeded
 from ..messaging._batching import Lane
 from ..messaging._budget_references import Payments
 from ..messaging._port import QUEUE_S, LaneKey, Port
 from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
-from ..subjects import check_name
 from .arguments import USUAL_S, check_timeout
 from .own_time import check, explain
 

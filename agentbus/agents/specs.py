@@ -9,10 +9,10 @@ from typing import Any, Generic, Literal, TypeVar, cast
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._subjects import ALL
 from ..errors import DefinitionError
 from ..limits import Rate
 from ..messaging._serialization import full_name
-from ..subjects import ALL
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from .._validation import check_duration
 from ..errors import AgentBusError, ConfigurationError
-from ..given import check_duration
 
 
 @dataclass(frozen=True, slots=True)

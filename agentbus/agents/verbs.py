@@ -13,11 +13,11 @@ from typing import Any, TypeVar, overload
 
 from google.protobuf.message import Message
 
+from .._subjects import check_subject
 from ..errors import ConfigurationError
 from ..messaging._call_registry import Replies
 from ..messaging._port import PATIENT, QUEUE_S, TIMED
 from ..messaging._serialization import full_name
-from ..subjects import check_subject
 from .arguments import is_number, names_of, names_stream, pair_of, route_to
 from .loops import in_loop, is_elsewhere
 from .own_time import check, explain

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger
 
+    from .._subjects import Subjects
     from ..approvals import ApprovalDesk
     from ..content.door import Door
     from ..content.service import Content
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from ..runtime._behavior_worker import Worker
     from ..runtime._failure_reports import Reporting
     from ..runtime._shared_subscriptions import Routes
-    from ..subjects import Subjects
     from .agent import Agent
     from .middleware import Middleware
     from .policies import PolicyState

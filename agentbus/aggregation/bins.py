@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from math import ceil, floor, log
 from typing import Protocol
 
+from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from ..given import settle_numbers
 
 SMALLEST = 1e-9
 """Numbers nearer to zero than this count as zero where bins are relative ..."""

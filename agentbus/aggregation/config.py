@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from math import ceil, exp, log, sqrt
 from typing import Literal
 
+from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from ..given import settle_numbers
 
 PUSH_PULL_SHRINKS = 1.0 / (2.0 * sqrt(exp(1.0)))
 """The share of the variance that remains after a round of push-pull: 0.3033 (Jelasity et al., TOCS 2005, section

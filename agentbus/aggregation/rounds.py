@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from random import Random
 from typing import Literal
 
-from ..given import count
+from .._validation import count
 from .config import AggregationConfig
 from .machine import Aggregation
 from .model import Contribute, Effect, Estimate, Key, Peers

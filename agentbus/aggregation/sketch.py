@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import inf, isfinite, nan, sqrt
 
+from .._validation import number, real, shown
 from ..errors import ConfigurationError
-from ..given import number, real, shown
 from .bins import Bins
 
 

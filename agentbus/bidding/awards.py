@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from math import isfinite
 from typing import NamedTuple
 
+from .._validation import number, shown, whole
 from ..errors import ENDING, ConfigurationError, InvalidBid, said
-from ..given import number, shown, whole
 
 
 class Bid(NamedTuple):

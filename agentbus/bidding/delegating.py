@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from google.protobuf.message import DecodeError, Message
 
+from .._subjects import check_name
 from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
 from ..messaging._call_registry import Call, parse_reply
 from ..messaging._port import TIMED, Port, serialize
 from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, Item, PartsCall, Reading
-from ..subjects import check_name
 from .deals import Deal, Winner
 from .decisions import JobKey, job_id
 from .job_records import WINDOW_S, JobRecords

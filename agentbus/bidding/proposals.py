@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
+from .._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._serialization import full_name
-from ..subjects import check_length, check_name
 from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
 from .awards import Bid, Ranked
 from .negotiation import Terms, invalid

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from agentbus._subjects import Subjects, check_name, check_subject
 from agentbus.errors import AgentNotFound, NoResponders, meant
-from agentbus.subjects import Subjects, check_name, check_subject
 
 from .census import Census
 from .known_types import only

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from agentbus._subjects import check_name
 from agentbus.agents.agent import Agent, default_name
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
-from agentbus.subjects import check_name
 
 from .failures import UsageError
 from .imports import check_here, import_here, module_of

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
+from agentbus._subjects import Subjects
 from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, revive
 from agentbus.messaging._serialization import full_name
 from agentbus.security import KeyPair
@@ -25,7 +26,6 @@ from agentbus.security.approvals import (
     answer_to,
     signed_answer,
 )
-from agentbus.subjects import Subjects
 
 from . import output
 from .arguments import again

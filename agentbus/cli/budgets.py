@@ -6,9 +6,9 @@ from argparse import Namespace
 from collections import Counter
 from typing import Any
 
+from agentbus._subjects import check_name
 from agentbus.conversations import budgets
 from agentbus.conversations.budgets.model import Unit, amount
-from agentbus.subjects import check_name
 
 from . import output
 from .joining import a_node

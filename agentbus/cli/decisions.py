@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, cast
 
+from agentbus._subjects import Subjects
 from agentbus.errors import NoResponders
-from agentbus.subjects import Subjects
 
 from .arguments import again
 from .link import linked

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, cast
 
+from agentbus._subjects import type_name
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._inbound_message import PART, PARTS, header, is_json
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
 from agentbus.observability._terminal import json_text, printable_lines
-from agentbus.subjects import type_name
 from agentbus.transports.transport import Headers
 
 from .wire_dump import Fields, fields_of

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
+from agentbus._subjects import Subjects, check_name
 from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.messaging._inbound_message import foreign_error
-from agentbus.subjects import Subjects, check_name
 
 from .census import Census
 from .known_types import KnownTypes

@@ -8,8 +8,8 @@ from argparse import Namespace
 from collections.abc import Sequence
 from typing import Any
 
+from agentbus._subjects import Subjects
 from agentbus.errors import NoResponders
-from agentbus.subjects import Subjects
 
 from .cause_tree import Tree
 from .cause_words import COLUMNS, records, rows

@@ -12,10 +12,10 @@ from collections import deque
 from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 
+from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.observability import logs
 from agentbus.runtime._identity_protocol import NodeIdentity
-from agentbus.subjects import Subjects
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Denial, Headers, LinkState, LinkWatcher, Transport
 

@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from agentbus._subjects import matches, placed
 from agentbus.errors import meant
 from agentbus.load.hearers import Heard
-from agentbus.subjects import matches, placed
 
 from .census import Census
 from .services import Service

@@ -7,11 +7,11 @@ from argparse import Namespace
 from datetime import UTC, datetime
 from typing import Any
 
+from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders
 from agentbus.membership.codec import MembersRequest, read_members
 from agentbus.membership.model import Word
 from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
-from agentbus.subjects import Subjects
 
 from .link import Link, linked
 from .screen import Screen

@@ -6,11 +6,11 @@ from argparse import Namespace
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from agentbus._subjects import check_name
 from agentbus.conversations import sessions
 from agentbus.conversations.chat import Said
 from agentbus.errors import AgentNotFound
 from agentbus.observability._terminal import listed_name
-from agentbus.subjects import check_name
 
 from . import output
 from .failures import printable

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from agentbus._subjects import check_name, check_subject
 from agentbus.errors import DeadlineExceeded
-from agentbus.subjects import check_name, check_subject
 from agentbus.transports.transport import Headers
 
 from . import output

@@ -8,12 +8,12 @@ import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from .._subjects import check_name
 from ..errors import Closed, ConfigurationError, ContentInvalid, SubjectError
 from ..messaging._bus import Bus
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..observability.loggers import get_logger
-from ..subjects import check_name
 from .expiry import living
 from .groups import Hosted
 from .replicas import Replicas

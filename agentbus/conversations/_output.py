@@ -8,8 +8,8 @@ from typing import Any, Generic, TypeVar
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
+from .._validation import shown
 from ..errors import DefinitionError
-from ..given import shown
 from ..messaging._serialization import clip
 from .tools.protobuf import readable
 

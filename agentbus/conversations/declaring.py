@@ -7,11 +7,11 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, TypeVar, overload
 
+from .._subjects import check_name
+from .._validation import shown
 from ..agents.behaviors import on_start
 from ..agents.context import Context
 from ..errors import DefinitionError
-from ..given import shown
-from ..subjects import check_name
 from . import models
 from ._fitting import Window
 from ._output import ATTEMPTS, Output

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from ..given import settle_numbers
 from .verdicts.config import VerdictConfig
 from .watch.config import WatchConfig
 

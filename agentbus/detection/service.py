@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
+from .._validation import number
 from ..agents.agent import Agent
 from ..agents.behaviors import every, on, on_start, on_stop
 from ..agents.context import Context
 from ..agents.supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
-from ..given import number
 from ..peers import Electorate, Peer, PeerId
 from .codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote, to_fault, to_vote
 from .config import DetectionConfig

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import ClassVar
 
+from .._subjects import check_name
 from ..agents.agent import Agent
 from ..agents.behaviors import every, on, on_start, on_stop, rpc
 from ..agents.context import Context
@@ -18,7 +19,6 @@ from ..agents.supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
 from ..faults import Fault, PeerEvent
 from ..peers import Electorate, PeerId, Standing
-from ..subjects import check_name
 from .codec import (
     HealingAction,
     PlanReply,

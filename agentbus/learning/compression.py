@@ -13,8 +13,8 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from .._validation import number, shown
 from ..errors import ConfigurationError
-from ..given import number, shown
 from ._layout import Layout
 from .weights import Vector
 

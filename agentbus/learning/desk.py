@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
+from .._validation import whole
 from ..agents.context import Context
 from ..errors import Busy, Refused
-from ..given import whole
 from ._layout import Layout
 from ._local_model import LocalModel, Need, own_weights
 from .codec import (

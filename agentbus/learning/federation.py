@@ -11,10 +11,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from .._subjects import check_name
+from .._validation import count as whole_number
 from ..errors import AgentBusError, ConfigurationError, Conflict
-from ..given import count as whole_number
 from ..runtime._node import Node
-from ..subjects import check_name
 from ._identity import Identity, setting
 from ._layout import Layout, check_finite
 from ._participants import Participants, Settings

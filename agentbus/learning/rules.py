@@ -14,8 +14,8 @@ from typing import NamedTuple, Protocol
 
 import numpy as np
 
+from .._validation import count, number, shown
 from ..errors import ConfigurationError
-from ..given import count, number, shown
 from ._layout import Layout
 from .weights import Array, Vector
 

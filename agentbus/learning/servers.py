@@ -8,8 +8,8 @@ from typing import Protocol, TypeAlias
 
 import numpy as np
 
+from .._validation import number, shown
 from ..errors import ConfigurationError
-from ..given import number, shown
 from ._layout import Layout
 from .weights import Vector
 

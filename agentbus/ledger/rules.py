@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from .._subjects import check_subject, matches
 from ..errors import ConfigurationError
-from ..subjects import check_subject, matches
 from .model import Keep, Kind
 
 DECISION = "agentbus.decision"

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from .._subjects import check_name
 from ..errors import Conflict, LedgerInvalid, NotConnected
 from ..storage import Bucket
-from ..subjects import check_name
 from ..transports.stream_values import ONE, default
 from ..transports.transport import Transport
 from .tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle

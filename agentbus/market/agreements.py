@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from enum import Enum
 from math import isfinite
 
+from .._validation import check_key, settle_numbers, settle_whole, shown
 from ..errors import ConfigurationError
-from ..given import check_key, settle_numbers, settle_whole, shown
 from .escrow.model import Command, Dispute, Hold, Refund, Resolve, Settle, is_name
 from .model import MAX_BIDDERS, Reason, Refusal, Tick, checked, wrong_amount
 

@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from heapq import nlargest
 from math import inf
 
+from .._validation import chosen, count, listed, number, settle_whole, shown, whole
 from ..errors import ConfigurationError
-from ..given import chosen, count, listed, number, settle_whole, shown, whole
 from .model import MAX_AMOUNT, Side, Tick
 
 SCALE_DOWN = 5

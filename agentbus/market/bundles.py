@@ -22,8 +22,8 @@ from dataclasses import dataclass
 from math import inf, isfinite
 from typing import NamedTuple
 
+from .._validation import count, number
 from ..errors import ConfigurationError
-from ..given import count, number
 from .model import Tick
 
 MAX_TASKS = 10_000

@@ -13,8 +13,8 @@ from __future__ import annotations
 from hashlib import sha256
 from hmac import compare_digest
 
+from .._validation import chosen, shown, text
 from ..errors import ConfigurationError
-from ..given import chosen, shown, text
 from .model import (
     MAX_BIDDERS,
     Accepted,

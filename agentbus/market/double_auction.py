@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from math import isnan
 
+from .._validation import check_key, number
 from ..errors import ConfigurationError
-from ..given import check_key, number
 from .model import Reason, Refusal, Tick, wrong_amount
 from .order_book import Order, OrderBook, OrderSide
 from .sealed import misplaced

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from math import isfinite
 
+from .._validation import chosen, number
 from ..errors import ConfigurationError
-from ..given import chosen, number
 from .model import (
     Asking,
     AuctionEffect,

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from math import inf
 
+from .._validation import chosen, number
 from ..errors import ConfigurationError
-from ..given import chosen, number
 from .model import (
     MAX_BIDDERS,
     AuctionEffect,

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation, Overflow
 from enum import Enum, StrEnum
 
+from .._validation import check_key, count, plain, settle_whole, shown, whole
 from ..errors import ConfigurationError, Refused
-from ..given import check_key, count, plain, settle_whole, shown, whole
 
 _COMMA = re.compile(r"-?[0-9]+,[0-9]{1,2}", re.ASCII)
 """A price with a comma that separates no thousands."""

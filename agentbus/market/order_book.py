@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from ..given import check_key, chosen, settle_whole
+from .._validation import check_key, chosen, settle_whole
 
 
 class OrderSide(Enum):

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from math import ceil, fsum, inf, isfinite, log, log1p
 
+from .._validation import names, number, settle_numbers
 from ..bidding.awards import Bid as Offered
 from ..errors import ConfigurationError
-from ..given import names, number, settle_numbers
 
 MAX_AGENTS = 100_000
 MAX_OPINIONS = 1_000_000

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from math import isfinite
 
+from .._validation import chosen, names, number
 from ..errors import ConfigurationError
-from ..given import chosen, names, number
 from .model import (
     MAX_BIDDERS,
     Accepted,

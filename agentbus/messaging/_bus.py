@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import Message
 
+from .._subjects import Subjects
 from ..errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauthorized
 from ..limits import Limits, Watcher
-from ..subjects import Subjects
 from ..transports.transport import (
     Confirming,
     FrameGuard,

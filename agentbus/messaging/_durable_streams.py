@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 
-from ..subjects import Subjects
+from .._subjects import Subjects
 from ..transports.stream_values import FOREVER, StreamLimits, StreamSpec, default
 from ..transports.transport import Inspecting, Transport
 

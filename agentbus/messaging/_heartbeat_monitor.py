@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from .._subjects import check_name
 from ..errors import AgentBusError, SchemaMismatch, SubjectError
-from ..subjects import check_name
 from ._request_call import Call, Responder
 from ._serialization import Frame, Left, Pace, Signs
 

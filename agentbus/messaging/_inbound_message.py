@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Mapping
 from hashlib import blake2b
 from typing import Any, Literal, Protocol, TypeVar
 
+from .._subjects import type_name as name_of_token
 from ..errors import (
     AgentBusError,
     Busy,
@@ -25,7 +26,6 @@ from ..errors import (
     Unauthorized,
     revive,
 )
-from ..subjects import type_name as name_of_token
 from ..transports.stored import MESSAGE_ID
 from ..transports.transport import Headers, Job, Opened
 from ._frames import WHOLE

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, runtime_check
 
 from google.protobuf.message import EncodeError, Message
 
+from .._subjects import check_name, check_topic
 from ..errors import (
     AgentBusError,
     DeadlineExceeded,
@@ -26,7 +27,6 @@ from ..errors import (
     StorageFailed,
     TooFewReplies,
 )
-from ..subjects import check_name, check_topic
 from ..transports.transport import Gathering, Stored
 from ._backpressure import Pacer
 from ._batching import Lane

@@ -7,8 +7,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from .. import _late as late
+from .._subjects import matches
 from ..errors import AgentBusError
-from ..subjects import matches
 from ..transports.transport import Inspecting, Restricted, StreamState, Transport
 from ._dead_letter_expiry import DeadLetterExpiry
 from ._durable_streams import DurableStreams

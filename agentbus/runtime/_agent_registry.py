@@ -6,11 +6,11 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from .._subjects import check_name
 from ..agents.agent import Agent, default_name, is_hosted
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, NotConnected, Unauthorized
 from ..limits import Watcher
-from ..subjects import check_name
 from ._agent_runner import AgentCell
 from ._agent_validation import check_agent
 from ._fork_detection import nodes

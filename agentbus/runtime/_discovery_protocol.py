@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from .. import __version__
+from .._subjects import Subjects
 from ..messaging._serialization import full_name
-from ..subjects import Subjects
 
 if TYPE_CHECKING:
     from ..agents.specs import Behaviors, OnSpec

@@ -9,13 +9,13 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from .._subjects import Subjects
 from ..agents.agent import policy_of
 from ..agents.specs import PolicySpec
 from ..bidding.decisions import Decisions, written
 from ..errors import AgentBusError
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
-from ..subjects import Subjects
 from ._cause_responder import Explainer
 from ._discovery_protocol import AgentInfo, asked, response, subjects
 from ._discovery_responder import RollCall

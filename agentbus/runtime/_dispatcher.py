@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from .._subjects import placed
 from ..agents.specs import OnSpec, PolicySpec
 from ..agents.views import AgentView, NodeView
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
 from ..messaging._default_package import warn_of_default_package
 from ..messaging._serialization import Pace, full_name, parse_json
-from ..subjects import placed
 from ._behavior_worker import EventWorker, Worker, answer
 from ._replica_probe import ReplicaProbe
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from .._subjects import type_token
 from ..agents.views import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
 from ..messaging._attempt_store import AttemptLog
 from ..messaging._dead_letters import REST_TYPE, RETURNED
 from ..messaging._serialization import ReturnedEvent, full_name
-from ..subjects import type_token
 from ..transports.transport import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
 
 if TYPE_CHECKING:

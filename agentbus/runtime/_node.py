@@ -23,6 +23,8 @@ from typing import TYPE_CHECKING, Self, TypeVar
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._subjects import Subjects, check_name
+from .._validation import check_duration
 from ..agents.agent import Agent, in_kebab_case
 from ..agents.answers import Answer
 from ..agents.capabilities import turns
@@ -34,7 +36,6 @@ from ..agents.verbs import Speaker
 from ..approvals import ApprovalDesk
 from ..bidding.job_records import JobRecords
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
-from ..given import check_duration
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
 from ..messaging._port import Port
@@ -43,7 +44,6 @@ from ..observability.activity import Activity
 from ..observability.loggers import get_logger
 from ..observability.statistics import AgentStatistics, NodeStatistics
 from ..peers import Electorate, PeerProvider, PeerView
-from ..subjects import Subjects, check_name
 from ..transports import open_transport
 from ..transports.transport import FrameGuard, LinkState, StreamLimits, Transport
 from ._agent_registry import EVENTS_S, HostedAgents

@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from .._subjects import Subjects
 from ..content.carrying import ContentCarrier
 from ..content.door import Door
 from ..errors import AgentBusError
@@ -18,7 +19,6 @@ from ..messaging._large_send import Departures
 from ..messaging._port import Port
 from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamWatch
-from ..subjects import Subjects
 from ..transports.transport import FrameGuard, StreamLimits, Transport
 from ._context_vars import CleanContexts
 from ._failure_reports import Reporting

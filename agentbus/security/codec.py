@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from google.protobuf.message import DecodeError
 
+from .._subjects import check_name
 from ..errors import SubjectError, Unauthorized
-from ..subjects import check_name
 from ..wire.v1 import security_pb2
 from .keys import KEY_BYTES
 from .model import Enrolment

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
+from .._subjects import check_name
 from ..errors import ConfigurationError, SubjectError, Unauthorized
-from ..subjects import check_name
 from .codec import decode_enrolment
 from .enrolling import FormerIssuers, Issuers
 from .keys import SIGNATURE_BYTES, KeyPair, Kind, key_of, read_private

@@ -25,9 +25,9 @@ from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 
+from .._subjects import check_name
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFailed, SubjectError, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
-from ..subjects import check_name
 from ..transports.transport import Job, Opened, Repeated, Transport
 from .attesting import Attester
 from .durable_claims import Claim

@@ -29,8 +29,8 @@ from hashlib import sha256
 from struct import Struct, error
 from typing import NamedTuple
 
+from .._subjects import check_name
 from ..errors import SubjectError, Unauthorized
-from ..subjects import check_name
 
 DOMAIN = b"agentbus frame v2\0"
 SIGNATURE = 64

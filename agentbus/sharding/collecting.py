@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..given import count
+from .._validation import count
 from ..transports.transport import Transport
 from .journal import Journal
 from .log import ShardLog, Trust, everybody

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from ..given import settle_numbers
 from ..storage.leases.config import LeaseConfig
 from ..transports.stream_values import FOREVER, StreamLimits
 

@@ -19,8 +19,8 @@ from typing import Generic, TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
+from .._validation import check_bytes
 from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
-from ..given import check_bytes
 from ..peers import PeerId
 from .config import ShardConfig
 from .journal import Journal

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from .._subjects import check_name
+from .._validation import check_bytes, count
 from ..errors import ConfigurationError
-from ..given import check_bytes, count
-from ..subjects import check_name
 from ..transports.stream_values import FOREVER
 from ..transports.transport import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
 from .codec import decode_attest, decode_entry, encode

@@ -6,10 +6,10 @@ import hashlib
 from dataclasses import dataclass
 from enum import Enum
 
+from .._subjects import check_name
+from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from ..given import settle_numbers
 from ..peers import PeerId
-from ..subjects import check_name
 from ..transports.stream_values import ONE
 
 

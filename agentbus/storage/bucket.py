@@ -14,8 +14,8 @@ import re
 import secrets
 from collections.abc import Callable, Sequence
 
+from .._subjects import check_name, check_subject
 from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
-from ..subjects import check_name, check_subject
 from ..transports.stored import MARKER
 from ..transports.stream_values import FOREVER, ONE, default
 from ..transports.transport import Restricted, StoredMessage, StreamLimits, StreamSpec, Transport, Write

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from .._subjects import check_subject
+from .._validation import check_duration
 from ..errors import ConfigurationError
-from ..given import check_duration
-from ..subjects import check_subject
 from .transport import MAX_BATCH, Headers, Write
 
 MESSAGE_ID = "Nats-Msg-Id"

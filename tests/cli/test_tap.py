@@ -12,11 +12,11 @@ import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet
 
 from agentbus import Agent, Context, Node, on, rpc
+from agentbus._subjects import Subjects
 from agentbus.cli.decoding import open_body, type_in
 from agentbus.cli.known_types import KnownTypes, load_types
 from agentbus.declared.codec import DESCRIBE, TypeDescriptions
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame
-from agentbus.subjects import Subjects
 from examples.climate.v1.climate_pb2 import Alarm, Reading
 from tests.cli.commands import ROOT, agentbus, end, finish, line, line_with, running
 from tests.cli.world import Echo

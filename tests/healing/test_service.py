@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus import Agent, Context, PeerId, on
+from agentbus._subjects import type_token
 from agentbus.faults import FAILED, FALSE_ACCUSER, LYING, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.healing.codec import HealingAction, PlanReply, PlanRequest, from_fault
@@ -12,7 +13,6 @@ from agentbus.healing.placement import rendezvous
 from agentbus.membership import Membership, local
 from agentbus.messaging._serialization import full_name
 from agentbus.peers import Standing
-from agentbus.subjects import type_token
 from agentbus.testing import Simulation
 from tests.healing.fleet import Fleet
 

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 
+from agentbus._subjects import Subjects
 from agentbus.errors import (
     AgentBusError,
     Closed,
@@ -27,7 +28,6 @@ from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._port import MAX_LANES, Port
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, decode_frame, encode_frame, full_name, to_failure
-from agentbus.subjects import Subjects
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import FrameGuard, Opened, Transport
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest

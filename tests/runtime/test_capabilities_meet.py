@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 from agentbus import Agent, Context, Peer, PeerId, PeerView, on
+from agentbus._subjects import placed
 from agentbus.faults import FAILED, Fault
 from agentbus.peers import PeerProvider
-from agentbus.subjects import placed
 from agentbus.testing import Simulation
 
 

@@ -15,8 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
+from agentbus._subjects import matches
 from agentbus.errors import Closed, NotConnected, PayloadTooLarge, StorageFailed, SubjectError
-from agentbus.subjects import matches
 from agentbus.testing.conformance_ground import Inbox, Worker
 from agentbus.transports.memory.link import Link
 from agentbus.transports.memory.routes import Interest, Routes

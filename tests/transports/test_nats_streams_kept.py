@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from agentbus import Node, StreamLimits
+from agentbus._subjects import Subjects
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.storage import Bucket
-from agentbus.subjects import Subjects
 from agentbus.transports.nats.transport import NatsTransport
 from agentbus.transports.transport import ConsumerSpec, Job, StreamSpec
 from tests.nats_server import NatsServer

@@ -29,8 +29,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from ..._subjects import check_name
 from ...errors import ContentInvalid, SubjectError
-from ...subjects import check_name
 from ..cid import RAW, Cid, shown
 from .envelope import AGAIN, read_base64, read_json
 

@@ -9,8 +9,8 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from ..._subjects import Subjects
 from ...errors import ContentInvalid, SchemaMismatch
-from ...subjects import Subjects
 from ...wire.v1.content_pb2 import ContentHeld, ContentPiece, ContentQuery, ContentRequest
 from ..cid import Cid
 from ..provenance.envelope import MAX_ENVELOPE

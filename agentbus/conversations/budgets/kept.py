@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from ..._subjects import check_name
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
 from ...messaging._budget_references import Payment
 from ...messaging._port import Port
 from ...storage import Bucket, Entry
-from ...subjects import check_name
 from .codec import AccountChanged, encode_change
 from .model import Change
 

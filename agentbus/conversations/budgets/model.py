@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Literal, TypeAlias, get_args
 
+from ..._subjects import check_name
 from ...errors import ConfigurationError
 from ...messaging._budget_references import Payment
-from ...subjects import check_name
 from ..chat import Usage
 
 Per: TypeAlias = Literal["turn", "session", "agent", "team"]

@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 from itertools import count
 
+from ..._subjects import check_name
 from ...agents.context import Context
 from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
 from ...messaging._budget_references import Payment
 from ...messaging._bus import Bus
 from ...messaging._serialization import Cause, sender_of
 from ...storage import Bucket
-from ...subjects import check_name
 from ...transports.stream_values import default
 from ...transports.transport import Transport
 from .codec import decode_terms

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from math import isfinite
 from typing import Any, cast
 
+from ..._validation import shown
 from ...errors import DefinitionError
-from ...given import shown
 
 RESERVED = {
     "model": 'Give the name as the first argument: Model("gpt-x")',

@@ -24,8 +24,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, M
 from contextlib import aclosing, suppress
 from typing import Any, TypeAlias, cast
 
+from ..._validation import shown
 from ...errors import ConfigurationError, DefinitionError
-from ...given import shown
 from ..chat import DEFAULTS, Call, Heard, Offer, Options, Said, Usage
 from .form import Form, call_of, messages_of, tools_of
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from ..._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
-from ...given import shown
 from ...limits import Bucket, Rate
 from ..chat import DEFAULTS, Heard, Offer, Options, Progress, Said
 from ._settings import check_client, check_settings, check_timeout, check_tokens

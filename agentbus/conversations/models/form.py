@@ -10,8 +10,8 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias, cast
 
+from ..._validation import shown
 from ...errors import ConfigurationError
-from ...given import shown
 from ..chat import Call, Image, Offer, Said
 
 Form: TypeAlias = dict[str, Any]

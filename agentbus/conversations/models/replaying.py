@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, TypeAlias, cast
 
 from ... import errors
+from ..._validation import shown
 from ...errors import ConfigurationError, ModelFailed, NotRecorded
-from ...given import shown
 from .._repair import repaired
 from ..chat import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
 from .form import Form, call_of, messages_of

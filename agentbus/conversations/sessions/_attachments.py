@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ..._validation import shown
 from ...agents.context import Context
 from ...content.adding import Addition, add, blocks
 from ...content.cid import Cid
@@ -24,7 +25,6 @@ from ...content.settings import content_folder
 from ...content.station import Station, leave_store, may_read, open_store
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
-from ...given import shown
 from ...messaging._bus import Bus
 from ...storage.store import Store
 from ...storage.turns.context import TurnContext

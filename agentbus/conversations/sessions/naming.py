@@ -5,8 +5,8 @@ from __future__ import annotations
 from hashlib import sha256
 from unicodedata import normalize
 
+from ..._subjects import check_text
 from ...errors import SubjectError
-from ...subjects import check_text
 
 LONGEST = 200
 """Characters of a session's name."""

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol, cast, runtime_checkable
 
+from agentbus._validation import plain
 from agentbus.errors import AgentBusError, ConfigurationError
-from agentbus.given import plain
 
 Value = float | Sequence[float] | Mapping[str, float]
 """One record: a number, or several, by place or by name. NaN says that there is none. The records of one stream have

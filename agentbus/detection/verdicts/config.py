@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ..._validation import settle_numbers
 from ...errors import ConfigurationError
-from ...given import settle_numbers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -22,8 +22,8 @@ from typing import ClassVar
 
 import numpy as np
 
+from ..._validation import count, number, shown
 from ...errors import ConfigurationError
-from ...given import count, number, shown
 from ..rules import Combined
 from ..weights import Vector
 from ._secure_random import normal

@@ -24,8 +24,8 @@ from typing import Any
 
 import numpy as np
 
+from ..._validation import number, shown
 from ...errors import ConfigurationError
-from ...given import number, shown
 from ..weights import Array, Weights
 from ._secure_random import normal
 

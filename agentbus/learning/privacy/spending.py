@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import inf
 
+from ..._validation import count, number, shown
 from ...errors import ConfigurationError
-from ...given import count, number, shown
 
 ORDERS = (*range(2, 65), *range(68, 129, 4), 160, 192, 256, 512, 1024)
 """Whole orders of Renyi divergence: there the accountant's sums are finite, and it needs no warnings."""

@@ -9,9 +9,9 @@ from itertools import count
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
 from ...storage import Bucket
-from ...subjects import check_name
 from ...transports.stream_values import default
 from ..privacy._account import Account, latest
 from ..weights import Weights, pack

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from ..._validation import number
 from ...agents.verbs import Speaker
 from ...errors import (
     Busy,
@@ -22,7 +23,6 @@ from ...errors import (
     StorageFailed,
     TooFewReplies,
 )
-from ...given import number
 from ..model import Reason, Refusal
 from .codec import (
     EscrowAnswer,

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from math import isfinite
 
-from ...given import is_time, real, settle_whole, shown
+from ..._validation import is_time, real, settle_whole, shown
 from ..model import Reason, Refusal, wrong_amount
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,128}", re.ASCII)

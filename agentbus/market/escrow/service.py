@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from typing import ClassVar
 
+from ..._subjects import check_name
 from ...agents.agent import Agent
 from ...agents.behaviors import every, on_start, on_stop, rpc
 from ...agents.context import Context
@@ -32,7 +33,6 @@ from ...errors import (
 from ...peers import PeerId
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, Leases
-from ...subjects import check_name
 from .codec import (
     EscrowAgain,
     EscrowAnswer,

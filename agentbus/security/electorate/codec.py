@@ -7,8 +7,8 @@ from itertools import pairwise
 
 from google.protobuf.message import DecodeError
 
+from ..._subjects import check_name
 from ...errors import SubjectError, Unauthorized
-from ...subjects import check_name
 from ...wire.v1 import electorate_pb2
 from ..keys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, public_nkey, verified
 from .model import EpochSet, Seat

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import ClassVar
 
+from ..._subjects import Subjects
 from ...agents.agent import Agent
 from ...agents.behaviors import every, on_start, on_stop, rpc
 from ...agents.context import Context
@@ -23,7 +24,6 @@ from ...agents.supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
 from ...messaging._durable_streams import DurableStreams, content_spec
 from ...messaging._stream_monitor import StreamWatch
-from ...subjects import Subjects
 from ...transports.transport import StreamLimits
 from ..admission import Admission, AllOf, Challenge, quotas
 from ..credentials import read_secret

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from ..._subjects import check_name
 from ...errors import ConfigurationError
-from ...subjects import check_name
 from ..credentials import RealmFile, Reentry
 from ..enrolling import signed_enrolment
 from ..keys import KeyPair, Kind, public_nkey

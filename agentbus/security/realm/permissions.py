@@ -26,8 +26,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ..._subjects import check_name
 from ...errors import ConfigurationError
-from ...subjects import check_name
 
 NODE = "{{name()}}"
 AGENT = "{{tag(agent)}}"

@@ -10,12 +10,12 @@ from typing import ClassVar, TypeVar
 
 from google.protobuf.message import Message
 
+from ..._subjects import check_name
 from ...agents.agent import Agent
 from ...agents.behaviors import every, on, on_start
 from ...agents.context import Context
 from ...agents.supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected, Unauthorized
-from ...subjects import check_name
 from ..keys import KEY_BYTES, KeyPair, key_of, public_nkey
 from .codec import GroupEpoch, GroupKeyRequest, Sealed
 from .config import GroupConfig

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ..._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed
-from ...subjects import check_name
 from ...transports.transport import MAX_BATCH
 from ..model import Delete, Put
 from ..store import Store

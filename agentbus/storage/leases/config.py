@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, fields
 
+from ..._validation import check_duration
 from ...errors import ConfigurationError
-from ...given import check_duration
 
 LONGEST_ELECTION_S = 10.0
 """Seconds that a stream may be without a leader, by which no live holder may lose a lease."""

@@ -11,8 +11,8 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Protocol, Self
 
+from ..._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
-from ...given import check_duration
 from .codec import decode, encode
 from .config import LeaseConfig
 from .machine import LeaseMachine

@@ -6,11 +6,11 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from ..._subjects import check_text
 from ...agents.answers import Answer
 from ...agents.verbs import Speaker
 from ...errors import SubjectError
 from ...messaging._port import Port
-from ...subjects import check_text
 from . import _cancelling
 from .declaring import DurableRpc
 from .following import Followed

@@ -14,7 +14,7 @@ from enum import Enum
 from heapq import heappop, heappush
 from itertools import count
 
-from ...subjects import matches
+from ..._subjects import matches
 from ..transport import ConsumerSpec, Job, Position
 from .link import Link
 from .stream import Entry, MemoryStream

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from ...subjects import ALL, matches
+from ..._subjects import ALL, matches
 from ..transport import Receiver
 
 if TYPE_CHECKING:

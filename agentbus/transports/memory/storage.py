@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from ..._subjects import check_name, check_subject
 from ...errors import StorageFailed
-from ...subjects import check_name, check_subject
 from ..transport import ConsumerSpec, Job, Position, StoredMessage, StreamSpec, StreamState
 from .consumer import Delivery, MemoryConsumer, Pull
 from .follower import Following, Told, message_of

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import islice, zip_longest
 
+from ..._subjects import ALL, check_subject, matches
 from ...errors import Conflict, StorageFailed, StorageFull
-from ...subjects import ALL, check_subject, matches
 from ..transport import Headers, Stored, StreamSpec, StreamState
 
 ENTRY_BYTES = 16

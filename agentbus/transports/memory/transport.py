@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NoReturn, SupportsBytes, TypeVar
 
+from ..._subjects import check_sent, check_subject
 from ...errors import AgentBusError, Closed, NotConnected, PayloadTooLarge, StorageFailed
-from ...subjects import check_sent, check_subject
 from ..stored import stamped, stamped_batch
 from ..transport import (
     ConsumerSpec,

@@ -13,8 +13,8 @@ import re
 from collections import OrderedDict, deque
 from collections.abc import Callable
 
+from ..._subjects import matches
 from ...errors import Unauthorized
-from ...subjects import matches
 from ..transport import Denial
 from .interests import Interests
 from .wire import Interest

@@ -6,8 +6,8 @@ change is written to the present link, and a new link gets all subscriptions by 
 
 from __future__ import annotations
 
+from ..._subjects import check_subject
 from ...errors import SubjectError
-from ...subjects import check_subject
 from ..transport import Receiver
 from .link import Link
 from .wire import LONGEST_SUBJECT, Interest, sub_line, unsub_line

@@ -13,8 +13,8 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
-from ...subjects import matches
 from ..transport import Headers, Position, StreamLimits, StreamSpec, StreamState
 from .bursts import Bursts
 from .inbox import Answer, Inbox, Outcome, Wire

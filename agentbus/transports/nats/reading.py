@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from ..._subjects import check_subject
 from ...errors import NotConnected, StorageFailed
-from ...subjects import check_subject
 from ..stored import own_headers
 from ..transport import StoredMessage
 from .jetstream import ApiError, JetStream

@@ -17,9 +17,9 @@ import secrets
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+from ..._subjects import check_name, check_subject
 from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
 from ...observability.loggers import get_logger
-from ...subjects import check_name, check_subject
 from ..transport import (
     ConsumerSpec,
     Consumption,

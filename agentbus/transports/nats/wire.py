@@ -15,8 +15,8 @@ from math import inf
 from time import monotonic
 from typing import Protocol
 
+from ..._subjects import check_sent
 from ...errors import ConfigurationError, SubjectError
-from ...subjects import check_sent
 from ..transport import NO_RESPONDERS, Headers, Receiver
 
 MAX_LINE = 1 << 20

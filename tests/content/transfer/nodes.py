@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from agentbus._subjects import Subjects
 from agentbus.content.cid import Cid
 from agentbus.content.files import FileBuilder
 from agentbus.content.store import BlockStore, Tree
@@ -19,7 +20,6 @@ from agentbus.errors import AgentBusError
 from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._port import Port
-from agentbus.subjects import Subjects
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers, Transport
 

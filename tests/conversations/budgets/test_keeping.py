@@ -10,6 +10,7 @@ from typing import Any, cast
 import pytest
 
 from agentbus import Agent, Context, Node, on_start, rpc
+from agentbus._subjects import Subjects
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.budgets import Budget, declare, list_budgets
 from agentbus.conversations.budgets.model import Terms
@@ -17,7 +18,6 @@ from agentbus.conversations.budgets.signing import Signer
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.messaging._budget_references import Payment
 from agentbus.messaging._serialization import Cause
-from agentbus.subjects import Subjects
 from agentbus.testing import Simulation
 from tests.security.realm import Clock, guard
 

@@ -13,12 +13,12 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Agent, Node
+from agentbus._subjects import Subjects
 from agentbus.cli.program import main
 from agentbus.conversations import tool
 from agentbus.errors import Refused
 from agentbus.security import Enrolment, KeyPair, signed_enrolment
 from agentbus.security.approvals import Approvals, WaitingCall, WaitingReply, WaitingRequest
-from agentbus.subjects import Subjects
 from agentbus.wire.v1.tools_pb2 import CallTool, ToolResult
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 from tests.cli.commands import agentbus, environment

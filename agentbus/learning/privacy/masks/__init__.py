@@ -25,8 +25,8 @@ from dataclasses import dataclass
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from ...._validation import count
 from ....errors import ConfigurationError
-from ....given import count
 
 if TYPE_CHECKING:
     from .coordinator import MaskedRound
