@@ -17,13 +17,13 @@ from __future__ import annotations
 
 TYPE_CHECKING = False  # without `typing`, which takes as long to import as all else that help needs
 if TYPE_CHECKING:
-    from .agents.agent import Agent
-    from .agents.answers import Answer, Answers
-    from .agents.behaviors import every, lifespan, on, on_start, on_stop, rpc
-    from .agents.context import Context, Delivery
-    from .agents.policies import competitive, cooperative, hybrid
-    from .agents.specs import Backoff, Endpoint
-    from .agents.supervision import Supervision
+    from .agents._agent import Agent
+    from .agents._behavior_specs import Backoff, Endpoint
+    from .agents._bidding_policies import competitive, cooperative, hybrid
+    from .agents._context import Context, Delivery
+    from .agents._decorators import every, lifespan, on, on_start, on_stop, rpc
+    from .agents._streamed_replies import Answer, Answers
+    from .agents._supervision import Supervision
     from .bidding.awards import lowest_bid, second_price
     from .declared._from_dict import from_dict
     from .declared._to_dict import to_dict

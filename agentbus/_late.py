@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger as FilteringBoundLogger
 
-    from .agents.context import Context as Context
-    from .agents.middleware import Middleware as Middleware
-    from .agents.policies import PolicyState as PolicyState
-    from .agents.policies import Strategy as Strategy
+    from .agents._bidding_policies import PolicyState as PolicyState
+    from .agents._bidding_policies import Strategy as Strategy
+    from .agents._context import Context as Context
+    from .agents._middleware import Middleware as Middleware
     from .bidding.awards import AwardRule as AwardRule
     from .bidding.contracts import Contract as Contract
     from .bidding.deals import Deal as Deal
@@ -30,17 +30,17 @@ else:
     _MODULES = {
         "AwardRule": "agentbus.bidding.awards",
         "Content": "agentbus.content.service",
-        "Context": "agentbus.agents.context",
+        "Context": "agentbus.agents._context",
         "Contract": "agentbus.bidding.contracts",
         "DeadLetters": "agentbus.messaging._dead_letters",
         "Deal": "agentbus.bidding.deals",
         "FilteringBoundLogger": "structlog.typing",
-        "Middleware": "agentbus.agents.middleware",
+        "Middleware": "agentbus.agents._middleware",
         "Overflow": "agentbus.conversations.sessions",
-        "PolicyState": "agentbus.agents.policies",
+        "PolicyState": "agentbus.agents._bidding_policies",
         "Random": "random",
         "Session": "agentbus.conversations.sessions",
-        "Strategy": "agentbus.agents.policies",
+        "Strategy": "agentbus.agents._bidding_policies",
         "Wanted": "agentbus.conversations.tools.finding",
     }
 

@@ -1,3 +1,3 @@
-"""`agentbus.agents.middleware`, by its short path."""
+"""`agentbus.agents._middleware`, by its short path."""
 
-from .agents.middleware import *  # noqa: F403
+from .agents._middleware import *  # noqa: F403

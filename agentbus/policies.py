@@ -1,3 +1,3 @@
-"""`agentbus.agents.policies`, by its short path."""
+"""`agentbus.agents._bidding_policies`, by its short path."""
 
-from .agents.policies import *  # noqa: F403
+from .agents._bidding_policies import *  # noqa: F403

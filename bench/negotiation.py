@@ -34,8 +34,8 @@ from rich.console import Console
 from rich.table import Table
 
 from agentbus import Agent, Context, competitive, cooperative, hybrid, lowest_bid
-from agentbus.agents.policies import Past, PolicyState
-from agentbus.agents.specs import PolicySpec
+from agentbus.agents._behavior_specs import PolicySpec
+from agentbus.agents._bidding_policies import Past, PolicyState
 from agentbus.bidding.awards import Bid
 from agentbus.bidding.negotiation import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
 from agentbus.errors import Refused

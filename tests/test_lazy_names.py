@@ -110,7 +110,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
     loaded = set(python(PLAIN).split())
     assert {"agentbus.runtime._request_worker", "nats"} <= loaded
     others = {
-        "agentbus.agents.policies",
+        "agentbus.agents._bidding_policies",
         "agentbus.bidding.negotiation",
         "agentbus.content.service",
         "agentbus.declared.message",

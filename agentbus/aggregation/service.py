@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import ClassVar
 
-from ..agents.agent import Agent
-from ..agents.behaviors import every, on, on_start, rpc
-from ..agents.context import Context
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_start, rpc
+from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from .codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate
 from .config import AggregationConfig, lan

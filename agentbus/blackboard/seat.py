@@ -6,7 +6,7 @@ from collections.abc import Callable
 from math import isfinite
 from typing import Protocol
 
-from ..agents.agent import Agent
+from ..agents._agent import Agent
 from ..errors import NotSharing, PayloadTooLarge
 from .config import MAX_NAME_BYTES
 from .crdt import MAX_WHOLE, Board, Value

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import ClassVar, cast
 
-from ..agents.agent import Agent, present
-from ..agents.behaviors import every, on, on_start, on_stop, rpc
-from ..agents.context import Context
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent, present
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ..messaging._serialization import full_name
 from .codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status

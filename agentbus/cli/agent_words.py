@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from agentbus._subjects import check_name
-from agentbus.agents.agent import Agent, default_name
+from agentbus.agents._agent import Agent, default_name
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
 
 from .failures import UsageError

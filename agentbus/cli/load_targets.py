@@ -11,7 +11,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from agentbus.agents.arguments import names_stream
+from agentbus.agents._call_validation import names_stream
 from agentbus.errors import (
     AgentBusError,
     AgentNotFound,

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 
 from google.protobuf.message import Message
 
-from agentbus.agents.answers import Answer
+from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
 from agentbus.observability import logs

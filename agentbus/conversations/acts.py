@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Generator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..bidding.job_records import JobRecords
 from ..messaging._serialization import Cause, Frame, clip
 from .chat import Heard, Offer, Provider, Said, Usage

@@ -9,8 +9,8 @@ from typing import Any, ClassVar, TypeVar, overload
 
 from .._subjects import check_name
 from .._validation import shown
-from ..agents.behaviors import on_start
-from ..agents.context import Context
+from ..agents._context import Context
+from ..agents._decorators import on_start
 from ..errors import DefinitionError
 from . import models
 from ._fitting import Window

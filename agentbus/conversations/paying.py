@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
 from ._sizes import AROUND, Scale, bytes_of, request_size
 from .budgets import Budget, Price, reserve

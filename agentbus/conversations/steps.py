@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Any
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
 from ..storage.turns import step_in_pieces
 from ..storage.turns.context import TurnContext

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import inf
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..faults import SLOW
 from ..peers import PeerId
 from .codec import LoadReport, Probe, ProbeEcho, from_report, to_report

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 from structlog.typing import FilteringBoundLogger
 
-from ..agents.agent import Agent, present
+from ..agents._agent import Agent, present
 from ..peers import PeerId
 from .config import DetectionConfig
 from .verdicts.model import Case, Finding, Reproduce

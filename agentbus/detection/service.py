@@ -9,10 +9,10 @@ from math import inf
 from typing import ClassVar
 
 from .._validation import number
-from ..agents.agent import Agent
-from ..agents.behaviors import every, on, on_start, on_stop
-from ..agents.context import Context
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_start, on_stop
+from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
 from ..peers import Electorate, Peer, PeerId

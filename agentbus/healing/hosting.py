@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from ..agents.context import Context
+from ..agents._context import Context
 from .codec import RehostRequest, RestartRequest, from_restart
 from .config import HealingConfig
 from .effector import OnRehost, OnRestart

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from .._validation import whole
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import Busy, Refused
 from ._layout import Layout
 from ._local_model import LocalModel, Need, own_weights

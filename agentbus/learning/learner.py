@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from ..agents.agent import Agent
-from ..agents.behaviors import rpc
-from ..agents.context import Context
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import rpc
 from ..errors import ConfigurationError, DefinitionError, Refused
 from .codec import LearnerHere, LearnersQuery, LearnReply, LearnRequest
 from .desk import Desk

@@ -15,11 +15,11 @@ from typing import ClassVar, cast
 
 from google.protobuf.message import Message
 
-from ..agents.agent import Agent, present
-from ..agents.behaviors import every, on, on_start, on_stop
-from ..agents.context import Context
-from ..agents.middleware import Handler, Middleware
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent, present
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_start, on_stop
+from ..agents._middleware import Handler, Middleware
+from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
 from ..messaging._serialization import Cause, Frame, full_name

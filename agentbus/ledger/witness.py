@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable
 from hashlib import sha256
 from typing import ClassVar
 
-from ..agents.agent import Agent
-from ..agents.behaviors import on_start, on_stop, rpc
-from ..agents.context import Context
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import on_start, on_stop, rpc
+from ..agents._supervision import Supervision
 from ..errors import ConfigurationError, LedgerInvalid, Refused
 from .codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
 from .machine import MAX_EVIDENCE, Accuse, Cosign, Evidence, Held, Offered, Outcome, Refuse, WitnessMachine

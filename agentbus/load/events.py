@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from google.protobuf.message import Message
 
-from ..agents.sender import TIMEOUT_S
+from ..agents._sender_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
 from .generator import LATER, Generator, Sending

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from ..agents.answers import Answer
+from ..agents._streamed_replies import Answer
 from ..messaging._inbound_message import JSON_CONTENT
 from ..messaging._request_call import Call
 from ..messaging._serialization import full_name

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from ..agents.sender import TIMEOUT_S
+from ..agents._sender_base import TIMEOUT_S
 from .found import Found
 from .generator import Generator
 from .pings import Pings

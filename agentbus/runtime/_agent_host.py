@@ -7,9 +7,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal
 
-from ..agents.agent import Agent, policy_of
-from ..agents.middleware import Handler, stack
-from ..agents.specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+from ..agents._agent import Agent, policy_of
+from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+from ..agents._middleware import Handler, stack
 from ..observability.statistics import NodeStatistics
 from ._behavior_worker import EventWorker, Worker
 from ._discovery_protocol import describe
@@ -20,8 +20,8 @@ from ._stream_writer import in_parts
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-    from ..agents.policies import PolicyState
-    from ..agents.views import Handled, NodeView
+    from ..agents._bidding_policies import PolicyState
+    from ..agents._host_protocols import Handled, NodeView
     from ..approvals import ApprovalDesk
     from ..content.service import Content
     from ..messaging._port import Port

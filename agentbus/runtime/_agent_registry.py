@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._subjects import check_name
-from ..agents.agent import Agent, default_name, is_hosted
+from ..agents._agent import Agent, default_name, is_hosted
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, NotConnected, Unauthorized
 from ..limits import Watcher
@@ -18,7 +18,7 @@ from ._notebook_duplicates import left_behind
 from ._provider_roles import plays
 
 if TYPE_CHECKING:
-    from ..agents.supervision import Supervision
+    from ..agents._supervision import Supervision
     from ._node import Node
 
 EVENTS_S = 0.5

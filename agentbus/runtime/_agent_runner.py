@@ -15,8 +15,8 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from ..agents.agent import Agent, mark_hosted, renew
-from ..agents.supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
+from ..agents._agent import Agent, mark_hosted, renew
+from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
 from ..observability.statistics import AgentStatistics, Counters
 from ._agent_host import AgentHost, State
@@ -26,7 +26,7 @@ from ._executor_registry import Workplaces
 from ._source_digest import source_of
 
 if TYPE_CHECKING:
-    from ..agents.views import NodeView
+    from ..agents._host_protocols import NodeView
     from ..messaging._port import Port
     from ._background_task import Companion
     from ._lifecycle_hooks import Life

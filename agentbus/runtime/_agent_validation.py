@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
-from ..agents.agent import Agent
+from ..agents._agent import Agent
 from ..errors import ConfigurationError, DefinitionError
 
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from ..agents.specs import RpcSpec
-from ..agents.views import AgentView
+from ..agents._behavior_specs import RpcSpec
+from ..agents._host_protocols import AgentView
 from ..approvals import Question, Settle, asks_for
 from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
@@ -26,7 +26,7 @@ from ._request_worker import RequestWorker
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from ..agents.middleware import Handler
+    from ..agents._middleware import Handler
     from ..messaging._accepted_requests import Accepted
     from ..messaging._inbound_message import Inbound
 

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ._context_vars import CleanContexts
 from ._periodic_tasks import call
 
 if TYPE_CHECKING:
-    from ..agents.views import AgentView
+    from ..agents._host_protocols import AgentView
 
 
 class Companion:

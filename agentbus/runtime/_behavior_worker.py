@@ -24,10 +24,10 @@ from typing import cast
 
 from google.protobuf.message import DecodeError, Message
 
-from ..agents.context import Context
-from ..agents.middleware import Handler
-from ..agents.specs import OnSpec, RpcSpec
-from ..agents.views import AgentView
+from ..agents._behavior_specs import OnSpec, RpcSpec
+from ..agents._context import Context
+from ..agents._host_protocols import AgentView
+from ..agents._middleware import Handler
 from ..bidding.job_records import JobRecords
 from ..errors import AgentBusError, SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits

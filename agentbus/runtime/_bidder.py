@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from ..agents.policies import Decision, Past
-from ..agents.views import AgentView
+from ..agents._bidding_policies import Decision, Past
+from ..agents._host_protocols import AgentView
 from ..bidding.contracts import Contract, Engagement
 from ..bidding.decisions import JobKey, job_id
 from ..bidding.job_records import JobRecords
@@ -40,7 +40,7 @@ from ._behavior_worker import answer
 from ._subcontracting import Reoffers, Won
 
 if TYPE_CHECKING:
-    from ..agents.specs import PolicySpec
+    from ..agents._behavior_specs import PolicySpec
 
 OPEN = 4096
 """Bids that may wait for a decision, and awards that are remembered, for each behavior."""

@@ -20,7 +20,7 @@ from .._subjects import Subjects
 from ..messaging._serialization import full_name
 
 if TYPE_CHECKING:
-    from ..agents.specs import Behaviors, OnSpec
+    from ..agents._behavior_specs import Behaviors, OnSpec
     from ..observability.statistics import AgentStatistics, Counters
 
 VERBS = ("PING", "INFO", "STATS")

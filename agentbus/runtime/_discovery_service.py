@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
-from ..agents.agent import policy_of
-from ..agents.specs import PolicySpec
+from ..agents._agent import policy_of
+from ..agents._behavior_specs import PolicySpec
 from ..bidding.decisions import Decisions, written
 from ..errors import AgentBusError
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name

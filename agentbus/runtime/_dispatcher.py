@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from .._subjects import placed
-from ..agents.specs import OnSpec, PolicySpec
-from ..agents.views import AgentView, NodeView
+from ..agents._behavior_specs import OnSpec, PolicySpec
+from ..agents._host_protocols import AgentView, NodeView
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
 from ..messaging._default_package import warn_of_default_package

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from .._subjects import type_token
-from ..agents.views import NodeView
+from ..agents._host_protocols import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
 from ..messaging._attempt_store import AttemptLog
 from ..messaging._dead_letters import REST_TYPE, RETURNED
@@ -20,7 +20,7 @@ from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports.transport import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
 
 if TYPE_CHECKING:
-    from ..agents.specs import OnSpec
+    from ..agents._behavior_specs import OnSpec
     from ..messaging._bus import Bus
     from ..messaging._inbound_message import Inbound
     from ._durable_worker import DurableWorker

@@ -26,7 +26,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import (
     AgentBusError,
     ContentFailed,
@@ -45,9 +45,9 @@ from ..transports.transport import Job, identity_of
 from ._behavior_worker import SLICE_S, Worker, failure_of
 
 if TYPE_CHECKING:
-    from ..agents.middleware import Handler
-    from ..agents.specs import OnSpec
-    from ..agents.views import AgentView
+    from ..agents._behavior_specs import OnSpec
+    from ..agents._host_protocols import AgentView
+    from ..agents._middleware import Handler
     from ..messaging._attempt_store import AttemptLog
     from ..messaging._inbound_message import Inbound
 

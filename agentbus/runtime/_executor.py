@@ -25,7 +25,7 @@ from ._thread_pool import in_thread
 from ._worker_process_main import Result, result_of
 
 if TYPE_CHECKING:  # few agents need processes
-    from ..agents.views import Handled
+    from ..agents._host_protocols import Handled
     from ._worker_process import ComputingProcess
 
 

@@ -15,7 +15,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from ..agents.specs import MAILBOX_BYTES
+from ..agents._behavior_specs import MAILBOX_BYTES
 from ._mailbox import Mailbox, Rejected, part
 
 if TYPE_CHECKING:

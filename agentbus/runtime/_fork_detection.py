@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
-from ..agents.verbs import Speaker
+from ..agents._requests import Speaker
 from ..errors import Closed
 
 if TYPE_CHECKING:

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from ..agents.views import NodeView as Hosting
+from ..agents._host_protocols import NodeView as Hosting
 
 __all__ = ["Hosting"]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Protocol, cast
 from ..errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from ..agents.verbs import Speaker
+    from ..agents._requests import Speaker
     from ..peers import Electorate
     from ..transports.transport import FrameGuard, Transport
 

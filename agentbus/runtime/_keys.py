@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from ..agents.capabilities import locks
+from ..agents._capabilities import locks
 from ..errors import AgentBusError, Busy, said
 from ..messaging._serialization import full_name
 from ._behavior_worker import answer

@@ -21,15 +21,15 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ._behavior_worker import failure_of, let_go
 from ._context_vars import CleanContexts
 from ._executor_registry import Workplaces
 from ._periodic_tasks import apart, call
 
 if TYPE_CHECKING:
-    from ..agents.agent import Agent
-    from ..agents.views import AgentView
+    from ..agents._agent import Agent
+    from ..agents._host_protocols import AgentView
 
 UNCLAIMED_S = 0.1
 """How long after a cancellation that no lifespan has an answer to supervision is told. When a program ends, all tasks

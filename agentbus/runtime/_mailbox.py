@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from ..agents.specs import MAILBOX_BYTES
+from ..agents._behavior_specs import MAILBOX_BYTES
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame
 

@@ -25,14 +25,14 @@ from google.protobuf.message import Message
 from .. import _late as late
 from .._subjects import Subjects, check_name
 from .._validation import check_duration
-from ..agents.agent import Agent, in_kebab_case
-from ..agents.answers import Answer
-from ..agents.capabilities import turns
-from ..agents.loops import OtherLoop, in_loop, is_elsewhere
-from ..agents.middleware import Middleware
-from ..agents.specs import wrappers
-from ..agents.supervision import Supervision
-from ..agents.verbs import Speaker
+from ..agents._agent import Agent, in_kebab_case
+from ..agents._behavior_specs import wrappers
+from ..agents._capabilities import turns
+from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
+from ..agents._middleware import Middleware
+from ..agents._requests import Speaker
+from ..agents._streamed_replies import Answer
+from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding.job_records import JobRecords
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 if TYPE_CHECKING:
-    from ..agents.agent import Agent
+    from ..agents._agent import Agent
     from ._node import Node
 
 _classes: WeakValueDictionary[tuple[str, str], type[Agent]] = WeakValueDictionary()

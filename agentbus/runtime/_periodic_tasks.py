@@ -8,14 +8,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import said
 from ._behavior_worker import failure_of
 from ._context_vars import CleanContexts
 
 if TYPE_CHECKING:
-    from ..agents.specs import EverySpec
-    from ..agents.views import AgentView
+    from ..agents._behavior_specs import EverySpec
+    from ..agents._host_protocols import AgentView
     from ..observability.statistics import Counters
 
 SETTLED_S = 0.05

@@ -14,7 +14,7 @@ from ..messaging._backpressure import Question
 from ..messaging._serialization import Pace
 
 if TYPE_CHECKING:
-    from ..agents.views import AgentView
+    from ..agents._host_protocols import AgentView
     from ..messaging._inbound_message import Inbound
     from ..messaging._request_call import Call
 

@@ -13,10 +13,10 @@ from collections.abc import Collection, Hashable, Iterator
 from inspect import iscoroutine
 from itertools import chain
 
-from ..agents.context import Context
-from ..agents.middleware import Handler
-from ..agents.specs import RpcSpec
-from ..agents.views import AgentView
+from ..agents._behavior_specs import RpcSpec
+from ..agents._context import Context
+from ..agents._host_protocols import AgentView
+from ..agents._middleware import Handler
 from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, said
 from ..limits import Bucket
 from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, Handling, key_of

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from ..agents.agent import Agent
+from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
 from ..observability import logs

@@ -7,7 +7,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
 
-from ..agents.agent import Agent
+from ..agents._agent import Agent
 
 DIGEST_BYTES = 8
 

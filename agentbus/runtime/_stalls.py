@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from ._context_vars import CleanContexts
 
 if TYPE_CHECKING:
-    from ..agents.specs import RpcSpec
-    from ..agents.views import AgentView
+    from ..agents._behavior_specs import RpcSpec
+    from ..agents._host_protocols import AgentView
 
 UNREAD_WARNING_S = 30.0
 """Seconds for which a writer is blocked before a warning is logged."""

@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator, Callable
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..agents.context import Context
-from ..agents.middleware import BEGUN, Handler
+from ..agents._context import Context
+from ..agents._middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ..messaging._accepted_requests import BEAT_S, Handling
 from ..messaging._large_send import MOST
@@ -30,8 +30,8 @@ from ._stalls import UnreadTimer
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from ..agents.specs import RpcSpec
-    from ..agents.views import AgentView
+    from ..agents._behavior_specs import RpcSpec
+    from ..agents._host_protocols import AgentView
     from ..messaging._inbound_message import Inbound
 
 PLAIN_PER_S = 1000.0

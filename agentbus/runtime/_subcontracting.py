@@ -1,5 +1,5 @@
 """Subcontracting: a winner that is busy tries to have its job done by another agent, for less than it would cost itself
-now. `agentbus.agents.policies` has the formula for the payment.
+now. `agentbus.agents._bidding_policies` has the formula for the payment.
 
 Jobs are offered one after the other. The next one is offered when bidding for the last has closed, so that the agent
 that has taken one bids with its new cost. A job is offered again once, not a third time.
@@ -27,9 +27,9 @@ from ._behavior_worker import answer
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from ..agents.policies import Decision
-    from ..agents.specs import PolicySpec
-    from ..agents.views import AgentView
+    from ..agents._behavior_specs import PolicySpec
+    from ..agents._bidding_policies import Decision
+    from ..agents._host_protocols import AgentView
     from ..bidding.contracts import Engagement
     from ..bidding.deals import Deal
     from ..messaging._inbound_message import Inbound

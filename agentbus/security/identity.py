@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
-from ..agents.verbs import Speaker
+from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
 from ..runtime._node import Node
 from ..transports.nats.transport import Endpoint, NatsTransport

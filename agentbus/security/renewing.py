@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from time import monotonic
 from typing import Protocol
 
-from ..agents.verbs import Speaker
+from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability.loggers import get_logger
 from ..observability.tracebacks import traced

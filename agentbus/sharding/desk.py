@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import AgentBusError, Closed, NotConnected
 from ..peers import PeerId, StandingView
 from ..storage import Bucket

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from ..agents.context import Context
+from ..agents._context import Context
 from ..errors import AgentBusError
 from ..peers import PeerId
 from .checks import Checks, Key

@@ -12,10 +12,10 @@ from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Any, ClassVar, Protocol
 
-from ..agents.agent import Agent
-from ..agents.behaviors import every, on, on_start, on_stop, rpc
-from ..agents.context import Context
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import every, on, on_start, on_stop, rpc
+from ..agents._supervision import Supervision
 from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
 from ..peers import PeerId, StandingView

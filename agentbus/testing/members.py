@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from typing import TypedDict
 
-from ..agents.agent import Agent, again
-from ..agents.middleware import Middleware
+from ..agents._agent import Agent, again
+from ..agents._middleware import Middleware
 from ..errors import ConfigurationError
 from ..limits import Limits
 from ..peers import PeerView

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
-from ..agents.agent import Agent
-from ..agents.supervision import Supervision
+from ..agents._agent import Agent
+from ..agents._supervision import Supervision
 from ..errors import Closed
 from ..runtime._node import Node
 from ..transports.memory.consumer import Pull

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from random import Random
 from typing import Any, TypeVar, Unpack
 
-from ..agents.agent import Agent
+from ..agents._agent import Agent
 from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory.link import BROKER

@@ -8,7 +8,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, Supervision, on, rpc
-from agentbus.agents.agent import again, default_name
+from agentbus.agents._agent import again, default_name
 from agentbus.errors import ConfigurationError, DefinitionError
 from examples.climate.v1.climate_pb2 import Reading
 

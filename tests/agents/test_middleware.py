@@ -11,7 +11,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, Supervision, on, rpc
-from agentbus.agents.middleware import Handler, Middleware, deadline, dedupe, limit, retry, stack, trace
+from agentbus.agents._middleware import Handler, Middleware, deadline, dedupe, limit, retry, stack, trace
 from agentbus.errors import Busy, ConfigurationError, DeadlineExceeded, HandlerFailed, NotConnected, Refused
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.testing import Simulation

@@ -14,9 +14,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from agentbus import Agent, Context, competitive, cooperative, hybrid, on
-from agentbus.agents.agent import again
-from agentbus.agents.policies import RAISE, Past, PolicyState, Strategy, adaptive, reluctance, truthful
-from agentbus.agents.specs import Endpoint, PolicySpec
+from agentbus.agents._agent import again
+from agentbus.agents._behavior_specs import Endpoint, PolicySpec
+from agentbus.agents._bidding_policies import RAISE, Past, PolicyState, Strategy, adaptive, reluctance, truthful
 from agentbus.bidding.negotiation import Terms
 from agentbus.errors import AgentNotFound, ConfigurationError, DefinitionError, HandlerFailed, InvalidBid, Refused
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.agents.supervision import Escalate, Restart, Resume, Stop, Supervision, decide, recent
+from agentbus.agents._supervision import Escalate, Restart, Resume, Stop, Supervision, decide, recent
 from agentbus.errors import Busy, ConfigurationError, NotConnected, Refused
 
 DEFECT = ValueError("boom")

@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 
 import agentbus
 from agentbus import Agent, Context, Node, Supervision, competitive, cooperative, hybrid, rpc, second_price
-from agentbus.agents.policies import Past
+from agentbus.agents._bidding_policies import Past
 from agentbus.bidding.awards import best, lowest_bids
 from agentbus.bidding.contracts import Contract
 from agentbus.bidding.job_records import JobRecords

@@ -108,7 +108,7 @@ PAGES: Mapping[str, Page] = {
         "Context",
         (
             "agentbus:Context",
-            "agentbus.agents.verbs:Speaker",
+            "agentbus.agents._requests:Speaker",
             "agentbus:Delivery",
             "agentbus:Reply",
             "agentbus:Replies",

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Context, Node, Supervision, cooperative, hybrid, second_price
-from agentbus.agents.policies import Past
+from agentbus.agents._bidding_policies import Past
 from agentbus.bidding.decisions import Decided
 from agentbus.bidding.job_records import JobRecords
 from agentbus.bidding.negotiation import Terms

@@ -30,7 +30,7 @@ from agentbus import (
     rpc,
     second_price,
 )
-from agentbus.agents.middleware import deadline, dedupe, retry
+from agentbus.agents._middleware import deadline, dedupe, retry
 from agentbus.deals import Deal
 from agentbus.transports.transport import Stored
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest

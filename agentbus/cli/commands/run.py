@@ -15,7 +15,7 @@ from ..arguments import add_link, seconds
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from agentbus.agents.agent import Agent
+    from agentbus.agents._agent import Agent
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}

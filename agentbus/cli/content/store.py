@@ -24,7 +24,7 @@ from ..output import note
 from .progress import Progress
 
 if TYPE_CHECKING:
-    from agentbus.agents.agent import Agent
+    from agentbus.agents._agent import Agent
     from agentbus.content.service import Content
 
 AT_ONCE = 1024

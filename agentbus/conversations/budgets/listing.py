@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ...agents.verbs import Speaker
+from ...agents._requests import Speaker
 from ...errors import AgentBusError, Conflict
 from ...messaging._serialization import Pace
 from .codec import decode, encode

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
-from ...agents.context import Context
-from ...agents.verbs import Speaker
+from ...agents._context import Context
+from ...agents._requests import Speaker
 from ..chat import Usage
 from .codec import encode_terms
 from .keeper import Keeper

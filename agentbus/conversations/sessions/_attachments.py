@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ..._validation import shown
-from ...agents.context import Context
+from ...agents._context import Context
 from ...content.adding import Addition, add, blocks
 from ...content.cid import Cid
 from ...content.settings import content_folder

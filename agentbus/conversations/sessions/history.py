@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from operator import is_
 from typing import TypeAlias
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError
 from ...storage.turns.context import TurnContext
 from ..chat import Said

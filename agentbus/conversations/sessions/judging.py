@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...storage.leases.judging import NodeJudge
 
 LOOKS = 12

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import get_args
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, Unauthorized
 from ...messaging._bus import Bus
 from ...storage import Bucket, Delete

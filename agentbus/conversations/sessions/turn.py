@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import DeadlineExceeded
 from ...storage import Bucket, Entry
 from ...storage.leases import Holder, LeaseConfig, Leases

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
 from ...storage.turns import TurnInterrupted, sub_turn
 from .._fitting import Window

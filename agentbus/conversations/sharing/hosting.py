@@ -10,10 +10,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from ...agents.agent import Agent
-from ...agents.behaviors import rpc
-from ...agents.context import Context
-from ...agents.middleware import Handler
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import rpc
+from ...agents._middleware import Handler
 from ...errors import ModelRefused, Unauthorized
 from .._fitting import CERTAINLY, Window
 from .._sizes import Scale, request_size

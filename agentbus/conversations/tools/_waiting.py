@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import ContextVar
 from typing import TypeAlias
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...messaging._notes import ON_WAIT, send_note
 from ...messaging._request_call import Call
 from ...messaging._serialization import Signs, clip

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ...messaging._serialization import full_name

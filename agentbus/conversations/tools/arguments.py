@@ -14,7 +14,7 @@ from pydantic.errors import PydanticUserError
 from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import DefinitionError, said
 from ...messaging._serialization import clip
 from .protobuf import readable

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
-from ...agents.context import Context
-from ...agents.marks import BRINGS
+from ...agents._context import Context
+from ...agents._registration import BRINGS
 from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
 from ...runtime._behavior_worker import let_go

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from weakref import WeakKeyDictionary
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
 from ...transports.transport import Transport

@@ -9,8 +9,8 @@ from functools import partial
 from types import FrameType
 from typing import Any, TypeVar, cast, overload
 
-from ...agents.decorator_arguments import check_approval
-from ...agents.marks import BRINGS, NEEDS, Rpc
+from ...agents._decorator_validation import check_approval
+from ...agents._registration import BRINGS, NEEDS, Rpc
 from ...errors import DefinitionError
 from .approving import Approval
 from .codec import LONGEST_S

@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing
 from typing import Any
 
-from ...agents.agent import Agent
-from ...agents.behaviors import rpc
-from ...agents.context import Context
-from ...agents.marks import Rpc
-from ...agents.specs import AT_ONCE
+from ...agents._agent import Agent
+from ...agents._behavior_specs import AT_ONCE
+from ...agents._context import Context
+from ...agents._decorators import rpc
+from ...agents._registration import Rpc
 from ...errors import SchemaMismatch
 from .approving import together
 from .calling import FunctionTool

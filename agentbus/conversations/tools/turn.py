@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeAlias
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...messaging._serialization import clip
 from ..acts import act
 from ..chat import Call, Offer

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError
 from ..weights import Array, forms, packed, unpack
 from ._shared_model import SharedModel, hash_array

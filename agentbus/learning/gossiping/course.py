@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, AgentStopped, said
 from ...messaging._large_send import SLOWEST
 from .._layout import Layout

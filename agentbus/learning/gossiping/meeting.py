@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, ConfigurationError, TooFewReplies
 from ...messaging._serialization import full_name
 from ._identity import Identity

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError
 from .codec import ModelShare
 

@@ -8,10 +8,10 @@ from contextlib import suppress
 from typing import Any, ClassVar
 
 from ..._subjects import check_name
-from ...agents.agent import Agent, is_hosted, present
-from ...agents.behaviors import every, lifespan, on, on_start, rpc
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent, is_hosted, present
+from ...agents._context import Context
+from ...agents._decorators import every, lifespan, on, on_start, rpc
+from ...agents._supervision import Supervision
 from ...errors import Closed, ConfigurationError
 from .._layout import Layout, check_finite
 from .._local_model import own_weights

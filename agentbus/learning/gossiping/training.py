@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentStopped, ConfigurationError, said
 from ..model import REFUSED, WRONG_SHAPE, Plan, Update
 from ..weights import Array, Vector, Weights, fault

@@ -13,7 +13,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ..._validation import number
-from ...agents.verbs import Speaker
+from ...agents._requests import Speaker
 from ...errors import (
     Busy,
     DeadlineExceeded,

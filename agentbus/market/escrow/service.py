@@ -15,10 +15,10 @@ from collections.abc import Callable
 from typing import ClassVar
 
 from ..._subjects import check_name
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on_start, on_stop, rpc
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._supervision import Supervision
 from ...errors import (
     AgentBusError,
     Busy,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...approvals import Question
 from ...errors import AgentBusError, DeadlineExceeded, Refused
 from ..electorate import Electorate

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...approvals import Question
 from ...errors import AgentBusError
 from .asking import facts, is_about

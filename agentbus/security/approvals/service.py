@@ -9,10 +9,10 @@ from contextlib import nullcontext
 from itertools import repeat
 from typing import ClassVar
 
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on_start, on_stop, rpc
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
 from ...errors import AgentBusError, Busy, Refused, said
 from ..enrolling import Issuers

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from hashlib import sha256
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, Conflict, said
 from ...storage import Bucket
 from ...transports.stream_values import default

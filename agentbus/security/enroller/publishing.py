@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import sha256
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, Conflict
 from ..electorate.following import epochs_stream, epochs_subject
 from ..electorate.model import EpochSet, Member

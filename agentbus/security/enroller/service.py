@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import ClassVar
 
 from ..._subjects import Subjects
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on_start, on_stop, rpc
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
 from ...messaging._durable_streams import DurableStreams, content_spec
 from ...messaging._stream_monitor import StreamWatch

@@ -11,10 +11,10 @@ from collections import OrderedDict
 from contextlib import suppress
 from typing import ClassVar
 
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on, on_start
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on, on_start
+from ...agents._supervision import Supervision
 from ...errors import AgentBusError
 from ...faults import FALSE_ACCUSER, LYING, MISBEHAVING, Fault
 from ...limits import BROKEN, INVALID, KEPT, Principal

@@ -11,10 +11,10 @@ from typing import ClassVar, TypeVar
 from google.protobuf.message import Message
 
 from ..._subjects import check_name
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on, on_start
-from ...agents.context import Context
-from ...agents.supervision import Supervision
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on, on_start
+from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected, Unauthorized
 from ..keys import KEY_BYTES, KeyPair, key_of, public_nkey
 from .codec import GroupEpoch, GroupKeyRequest, Sealed

@@ -11,9 +11,9 @@ from typing import ClassVar, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
-from ...agents.agent import Agent
-from ...agents.behaviors import every, on_start, on_stop
-from ...agents.context import Context
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on_start, on_stop
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...transports.stream_values import ONE, default
 from ..bucket import Bucket

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from ...agents.loops import in_loop
-from ...agents.verbs import Speaker
+from ...agents._cross_thread_calls import in_loop
+from ...agents._requests import Speaker
 from ...messaging._port import Port
 from .codec import CancelTurn, TurnCancelled
 from .journal import key_of

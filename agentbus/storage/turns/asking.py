@@ -7,8 +7,8 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ..._subjects import check_text
-from ...agents.answers import Answer
-from ...agents.verbs import Speaker
+from ...agents._requests import Speaker
+from ...agents._streamed_replies import Answer
 from ...errors import SubjectError
 from ...messaging._port import Port
 from . import _cancelling

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from inspect import isawaitable
 from typing import Any, TypeVar, cast
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError, PayloadTooLarge
 from .codec import TurnAsked, decode_outcome, encode_outcome
 from .journal import Journal

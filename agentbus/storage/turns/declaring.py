@@ -10,11 +10,11 @@ from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
 
-from ...agents.agent import Agent
-from ...agents.behaviors import rpc
-from ...agents.context import Context
-from ...agents.marks import Answer, Rpc, add
-from ...agents.specs import AT_ONCE, Backoff, OnSpec, RpcSpec
+from ...agents._agent import Agent
+from ...agents._behavior_specs import AT_ONCE, Backoff, OnSpec, RpcSpec
+from ...agents._context import Context
+from ...agents._decorators import rpc
+from ...agents._registration import Answer, Rpc, add
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...messaging._notes import send_note
 from ...messaging._serialization import Signs, full_name

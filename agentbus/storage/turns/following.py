@@ -8,9 +8,9 @@ from typing import Generic, Self, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from ...agents.answers import Answer
-from ...agents.arguments import is_number
-from ...agents.loops import in_loop
+from ...agents._call_validation import is_number
+from ...agents._cross_thread_calls import in_loop
+from ...agents._streamed_replies import Answer
 from ...errors import Closed, ConfigurationError, SchemaMismatch
 from ...messaging._port import Port
 from ...messaging._serialization import full_name

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 
 from google.protobuf.message import Message
 
-from ...agents.context import Context
+from ...agents._context import Context
 from ...errors import AgentBusError
 from ...messaging._serialization import full_name
 from ...runtime._behavior_worker import failure_of

@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Backoff, Node, on
-from agentbus.agents.context import Context
+from agentbus.agents._context import Context
 from agentbus.errors import StorageFailed
 from agentbus.messaging import _durable_streams as streams
 from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name

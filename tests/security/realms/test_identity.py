@@ -11,7 +11,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node, every
-from agentbus.agents.context import Context
+from agentbus.agents._context import Context
 from agentbus.errors import ConfigurationError, NotConnected, Unauthorized
 from agentbus.membership import Membership, local
 from agentbus.security import Credentials, Identity, KeyPair, RealmFile

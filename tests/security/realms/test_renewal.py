@@ -14,7 +14,7 @@ import structlog
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Node, on, rpc
-from agentbus.agents.context import Context
+from agentbus.agents._context import Context
 from agentbus.errors import ConfigurationError, NoResponders, Refused, Unauthorized
 from agentbus.security import Credentials, Identity, KeyPair, renewing
 from agentbus.security.enroller.service import Enroller

@@ -19,8 +19,8 @@ from ..errors import (
     meant,
 )
 from ..messaging._serialization import Asking, full_name, instead, is_message_type
-from .agent import Agent, default_name
-from .specs import Endpoint
+from ._agent import Agent, default_name
+from ._behavior_specs import Endpoint
 
 if TYPE_CHECKING:
     from ..bidding.awards import AwardRule

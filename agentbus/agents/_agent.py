@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from .. import _late as late
 from ..errors import AgentNotFound, DefinitionError
-from .marks import bring, specs_of, unwrap
-from .specs import Behaviors, PolicySpec
-from .supervision import Supervision
+from ._behavior_specs import Behaviors, PolicySpec
+from ._registration import bring, specs_of, unwrap
+from ._supervision import Supervision
 
 _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 
@@ -81,7 +81,7 @@ def policy_of(agent: Agent, name: str) -> late.PolicyState:
         spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == name), None)
         if not isinstance(spec, PolicySpec):
             raise AgentNotFound(f"{type(agent).__name__} has no policy {name!r}: mark the method @cooperative, say")
-        from .policies import PolicyState
+        from ._bidding_policies import PolicyState
 
         state = states[name] = PolicyState(spec)
     return state

@@ -30,10 +30,10 @@ from .. import _late as late
 from ..bidding.negotiation import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
 from ..limits import Rate
-from .behaviors import rpc
-from .decorator_arguments import written
-from .marks import Answer, Rpc
-from .specs import MAILBOX, PolicySpec, RpcSpec
+from ._behavior_specs import MAILBOX, PolicySpec, RpcSpec
+from ._decorator_validation import written
+from ._decorators import rpc
+from ._registration import Answer, Rpc
 
 A = TypeVar("A")
 Q = TypeVar("Q", bound=Message)

@@ -12,10 +12,10 @@ from .. import _late as late
 from ..errors import ConfigurationError
 from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, PartsCall, Reading
-from .answers import Answer, Answers
-from .arguments import check_terms, limits_of, names_of, pair_of, route_to
-from .jobs import Delegating
-from .specs import Endpoint
+from ._behavior_specs import Endpoint
+from ._call_validation import check_terms, limits_of, names_of, pair_of, route_to
+from ._delegation import Delegating
+from ._streamed_replies import Answer, Answers
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

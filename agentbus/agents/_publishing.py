@@ -22,10 +22,10 @@ from ..messaging._batching import MESSAGE_BYTES
 from ..messaging._port import serialize
 from ..messaging._serialization import full_name
 from ..transports.transport import Stored
-from .arguments import check_recipient
-from .loops import in_loop, is_elsewhere
-from .own_time import check
-from .sender import Sender
+from ._call_validation import check_recipient
+from ._cross_thread_calls import in_loop, is_elsewhere
+from ._deadline import check
+from ._sender_base import Sender
 
 if TYPE_CHECKING:
     from ..messaging._durable_publisher import EventWriter

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from .._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..messaging._serialization import full_name
-from .context import Context
+from ._context import Context
 
 Handler = Callable[[Any, Context], Awaitable[Message | None]]
 """The type of every handler: takes a message and its context, returns a reply or None."""

@@ -18,8 +18,8 @@ from ..messaging._port import Port
 from ..messaging._request_call import parse_reply
 from ..messaging._serialization import LARGE_TYPE, MessageId, full_name
 from ..messaging._stream_reader import Flow, PartsCall, Reading
-from .loops import in_loop, is_elsewhere
-from .own_time import explain
+from ._cross_thread_calls import in_loop, is_elsewhere
+from ._deadline import explain
 
 R = TypeVar("R", bound=Message)
 

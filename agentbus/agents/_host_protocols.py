@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from ..runtime._behavior_worker import Worker
     from ..runtime._failure_reports import Reporting
     from ..runtime._shared_subscriptions import Routes
-    from .agent import Agent
-    from .middleware import Middleware
-    from .policies import PolicyState
-    from .specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+    from ._agent import Agent
+    from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+    from ._bidding_policies import PolicyState
+    from ._middleware import Middleware
 
     Handled = tuple[Inbound, int]
     """A message that is being handled: its frame, and its index in the frame."""

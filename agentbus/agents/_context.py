@@ -23,9 +23,9 @@ from ..observability.activity import Activity
 from ..observability.statistics import NodeStatistics
 from ..peers import Electorate, PeerView
 from ..transports.transport import Transport
-from .capabilities import conversations
-from .verbs import Speaker
-from .views import AgentView
+from ._capabilities import conversations
+from ._host_protocols import AgentView
+from ._requests import Speaker
 
 R = TypeVar("R")
 

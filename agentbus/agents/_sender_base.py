@@ -17,8 +17,8 @@ from ..messaging._budget_references import Payments
 from ..messaging._port import QUEUE_S, LaneKey, Port
 from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
-from .arguments import USUAL_S, check_timeout
-from .own_time import check, explain
+from ._call_validation import USUAL_S, check_timeout
+from ._deadline import check, explain
 
 T = TypeVar("T")
 

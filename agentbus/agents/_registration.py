@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from .. import _late as late
 from ..errors import DefinitionError
 from ..messaging._serialization import full_name
-from .specs import (
+from ._behavior_specs import (
     AnySpec,
     Behaviors,
     Endpoint,

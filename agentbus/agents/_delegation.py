@@ -14,10 +14,10 @@ from .._validation import check_duration
 from ..bidding.job_records import WINDOW_S
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
-from .arguments import check_team, is_number, rule_of
-from .loops import in_loop, is_elsewhere
-from .own_time import check
-from .sender import Sender
+from ._call_validation import check_team, is_number, rule_of
+from ._cross_thread_calls import in_loop, is_elsewhere
+from ._deadline import check
+from ._sender_base import Sender
 
 if TYPE_CHECKING:
     from ..bidding.delegating import Delegation

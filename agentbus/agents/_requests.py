@@ -18,13 +18,13 @@ from ..errors import ConfigurationError
 from ..messaging._call_registry import Replies
 from ..messaging._port import PATIENT, QUEUE_S, TIMED
 from ..messaging._serialization import full_name
-from .arguments import is_number, names_of, names_stream, pair_of, route_to
-from .loops import in_loop, is_elsewhere
-from .own_time import check, explain
-from .publishing import Telling
-from .sender import TIMEOUT_S, Sender
-from .specs import Endpoint
-from .streaming import Streaming
+from ._behavior_specs import Endpoint
+from ._call_validation import is_number, names_of, names_stream, pair_of, route_to
+from ._cross_thread_calls import in_loop, is_elsewhere
+from ._deadline import check, explain
+from ._publishing import Telling
+from ._sender_base import TIMEOUT_S, Sender
+from ._streaming_requests import Streaming
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

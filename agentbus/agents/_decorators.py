@@ -16,24 +16,7 @@ from .. import _late as late
 from .._subjects import ALL, check_topic
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
-from .capabilities import turns
-from .decorator_arguments import (
-    check_approval,
-    check_brackets,
-    check_counts,
-    check_given_name,
-    check_key_scope,
-    check_kinds,
-    check_method,
-    check_positive,
-    check_share,
-    check_type,
-    check_unread,
-    check_unsigned,
-    written,
-)
-from .marks import MARK, Answer, Rpc, add, specs_of
-from .specs import (
+from ._behavior_specs import (
     AT_ONCE,
     LONGEST_PAUSE_S,
     MAILBOX,
@@ -51,6 +34,23 @@ from .specs import (
     Unsigned,
     wrappers,
 )
+from ._capabilities import turns
+from ._decorator_validation import (
+    check_approval,
+    check_brackets,
+    check_counts,
+    check_given_name,
+    check_key_scope,
+    check_kinds,
+    check_method,
+    check_positive,
+    check_share,
+    check_type,
+    check_unread,
+    check_unsigned,
+    written,
+)
+from ._registration import MARK, Answer, Rpc, add, specs_of
 
 __all__ = ["Answer", "Hear", "Rpc", "Tick", "every", "lifespan", "on", "on_start", "on_stop", "rpc", "specs_of"]
 
