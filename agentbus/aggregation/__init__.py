@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from .bins import Absolute, Bins, Relative
-from .config import AggregationConfig, lan, local, wan
-from .machine import Aggregation
-from .model import Estimate
-from .rounds import Rounds
-from .service import Aggregator
-from .sketch import Summary
+from ._config import AggregationConfig, lan, local, wan
+from ._histogram_bins import Absolute, Bins, Relative
+from ._machine import Aggregation
+from ._model import Estimate
+from ._quantile_sketch import Summary
+from ._service import Aggregator
+from ._simulation import Rounds
 
 __all__ = [
     "Absolute",

@@ -7,7 +7,7 @@ from random import Random
 from statistics import fmean, pvariance
 
 from agentbus.aggregation import AggregationConfig, Rounds, Summary
-from agentbus.aggregation.model import COUNT, TOTAL, Contribute, Key
+from agentbus.aggregation._model import COUNT, TOTAL, Contribute, Key
 
 from .figure import Asked, Figure, Line
 

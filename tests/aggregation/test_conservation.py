@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.aggregation import Aggregation, AggregationConfig, Relative, Summary
-from agentbus.aggregation.accounts import Ledger
-from agentbus.aggregation.model import Contribute, Effect, Key, Peers, Withdraw
+from agentbus.aggregation._mass_accounting import Ledger
+from agentbus.aggregation._model import Contribute, Effect, Key, Peers, Withdraw
 
 Mode = Literal["push-pull", "push-sum"]
 BINS = Relative(0.5)

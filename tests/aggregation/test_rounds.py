@@ -8,8 +8,8 @@ from statistics import fmean, pvariance
 import pytest
 
 from agentbus.aggregation import Absolute, AggregationConfig, Rounds, Summary
-from agentbus.aggregation.machine import Aggregation
-from agentbus.aggregation.model import WEIGHT, Contribute, Peers
+from agentbus.aggregation._machine import Aggregation
+from agentbus.aggregation._model import WEIGHT, Contribute, Peers
 from agentbus.errors import ConfigurationError
 
 LONG = AggregationConfig(epochs=50.0)

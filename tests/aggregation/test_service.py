@@ -8,8 +8,8 @@ import pytest
 
 from agentbus import Context, on
 from agentbus.aggregation import Absolute, Aggregation, AggregationConfig, Aggregator, Summary, local
-from agentbus.aggregation.codec import Aggregate, EstimateReply, EstimateRequest, decode, encode
-from agentbus.aggregation.model import Contribute, Peers
+from agentbus.aggregation._codec import Aggregate, EstimateReply, EstimateRequest, decode, encode
+from agentbus.aggregation._model import Contribute, Peers
 from agentbus.membership import Membership
 from agentbus.membership import local as local_membership
 from agentbus.testing import Simulation

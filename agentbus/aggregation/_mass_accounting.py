@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from .model import Key, Mass
+from ._model import Key, Mass
 
 
 class Link:

@@ -11,7 +11,7 @@ from math import inf, isfinite, nan, sqrt
 
 from .._validation import number, real, shown
 from ..errors import ConfigurationError
-from .bins import Bins
+from ._histogram_bins import Bins
 
 
 class Summary:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from .sketch import Summary
+from ._quantile_sketch import Summary
 
 Key = tuple[str, str, int]
 """A place in a mass: series, what (see below), and which bin."""

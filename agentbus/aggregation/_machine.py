@@ -20,10 +20,10 @@ from math import inf
 
 from .. import _late as late
 from ..errors import ConfigurationError
-from .accounts import Ledger, Link
-from .bins import bins_of
-from .config import AggregationConfig
-from .model import (
+from ._config import AggregationConfig
+from ._histogram_bins import bins_of
+from ._mass_accounting import Ledger, Link
+from ._model import (
     BIN,
     COUNT,
     ROOT,
@@ -44,7 +44,7 @@ from .model import (
     Send,
     series,
 )
-from .sketch import Summary
+from ._quantile_sketch import Summary
 
 
 class Aggregation:

@@ -10,11 +10,11 @@ from ..agents._context import Context
 from ..agents._decorators import every, on, on_start, rpc
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
-from .codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate
-from .config import AggregationConfig, lan
-from .machine import Aggregation
-from .model import Contribute, Effect, Estimate, Peers, Withdraw
-from .sketch import Summary
+from ._codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate
+from ._config import AggregationConfig, lan
+from ._machine import Aggregation
+from ._model import Contribute, Effect, Estimate, Peers, Withdraw
+from ._quantile_sketch import Summary
 
 PATIENCE_S = 0.1
 """The longest wait of a tick, and so the longest time that the agent needs to stop."""

@@ -11,10 +11,10 @@ from random import Random
 from typing import Literal
 
 from .._validation import count
-from .config import AggregationConfig
-from .machine import Aggregation
-from .model import Contribute, Effect, Estimate, Key, Peers
-from .sketch import Summary
+from ._config import AggregationConfig
+from ._machine import Aggregation
+from ._model import Contribute, Effect, Estimate, Key, Peers
+from ._quantile_sketch import Summary
 
 
 class Rounds:

@@ -14,7 +14,7 @@ from ..wire.v1.aggregation_pb2 import (
     SeriesMass,
 )
 from ..wire.v1.aggregation_pb2 import Mass as MassMessage
-from .model import BIN, COUNT, ROOT, SQUARES, TOTAL, WEIGHT, EpochId, Estimate, Extrema, Key, Mass, Packet, PacketKind
+from ._model import BIN, COUNT, ROOT, SQUARES, TOTAL, WEIGHT, EpochId, Estimate, Extrema, Key, Mass, Packet, PacketKind
 
 __all__ = ["Aggregate", "EstimateReply", "EstimateRequest", "decode", "encode", "encode_estimate"]
 
