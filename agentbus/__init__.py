@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from .agents._decorators import every, lifespan, on, on_start, on_stop, rpc
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
-    from .bidding.awards import lowest_bid, second_price
+    from .bidding._award_rules import lowest_bid, second_price
     from .declared._from_dict import from_dict
     from .declared._to_dict import to_dict
     from .declared.fields import Time, field

@@ -1,4 +1,4 @@
-"""Types that annotations name, but that a plain node does not import: `late.Deal` is `agentbus.bidding.deals.Deal`.
+"""Types that annotations name, but that a plain node does not import: `late.Deal` is `agentbus.bidding._job_results.Deal`.
 
 Validators and containers for dependency injection read type hints at run time. Then, and not before, the module of a
 type is imported.
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._context import Context as Context
     from .agents._middleware import Middleware as Middleware
-    from .bidding.awards import AwardRule as AwardRule
-    from .bidding.contracts import Contract as Contract
-    from .bidding.deals import Deal as Deal
+    from .bidding._award_rules import AwardRule as AwardRule
+    from .bidding._contracts import Contract as Contract
+    from .bidding._job_results import Deal as Deal
     from .content.service import Content as Content
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from .messaging._dead_letters import DeadLetters as DeadLetters
 else:
     _MODULES = {
-        "AwardRule": "agentbus.bidding.awards",
+        "AwardRule": "agentbus.bidding._award_rules",
         "Content": "agentbus.content.service",
         "Context": "agentbus.agents._context",
-        "Contract": "agentbus.bidding.contracts",
+        "Contract": "agentbus.bidding._contracts",
         "DeadLetters": "agentbus.messaging._dead_letters",
-        "Deal": "agentbus.bidding.deals",
+        "Deal": "agentbus.bidding._job_results",
         "FilteringBoundLogger": "structlog.typing",
         "Middleware": "agentbus.agents._middleware",
         "Overflow": "agentbus.conversations.sessions",

@@ -1,3 +1,3 @@
-"""`agentbus.bidding.awards`, by its short path."""
+"""`agentbus.bidding._award_rules`, by its short path."""
 
-from .bidding.awards import *  # noqa: F403
+from .bidding._award_rules import *  # noqa: F403

@@ -1,3 +1,3 @@
-"""`agentbus.bidding.deals`, by its short path."""
+"""`agentbus.bidding._job_results`, by its short path."""
 
-from .bidding.deals import *  # noqa: F403
+from .bidding._job_results import *  # noqa: F403

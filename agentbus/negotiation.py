@@ -1,3 +1,3 @@
-"""`agentbus.bidding.negotiation`, by its short path."""
+"""`agentbus.bidding._contract_net`, by its short path."""
 
-from .bidding.negotiation import *  # noqa: F403
+from .bidding._contract_net import *  # noqa: F403

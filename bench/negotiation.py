@@ -36,8 +36,8 @@ from rich.table import Table
 from agentbus import Agent, Context, competitive, cooperative, hybrid, lowest_bid
 from agentbus.agents._behavior_specs import PolicySpec
 from agentbus.agents._bidding_policies import Past, PolicyState
-from agentbus.bidding.awards import Bid
-from agentbus.bidding.negotiation import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
+from agentbus.bidding._award_rules import Bid
+from agentbus.bidding._contract_net import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
 from agentbus.errors import Refused
 from examples.bench.v1.bench_pb2 import Answer, Question
 

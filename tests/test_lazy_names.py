@@ -111,7 +111,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
     assert {"agentbus.runtime._request_worker", "nats"} <= loaded
     others = {
         "agentbus.agents._bidding_policies",
-        "agentbus.bidding.negotiation",
+        "agentbus.bidding._contract_net",
         "agentbus.content.service",
         "agentbus.declared.message",
         "agentbus.messaging._dead_letters",

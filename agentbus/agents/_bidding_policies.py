@@ -27,7 +27,7 @@ from typing import Any, Literal, NamedTuple, Protocol, TypeVar, cast
 from google.protobuf.message import Message
 
 from .. import _late as late
-from ..bidding.negotiation import Terms, invalid
+from ..bidding._contract_net import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
 from ..limits import Rate
 from ._behavior_specs import MAILBOX, PolicySpec, RpcSpec

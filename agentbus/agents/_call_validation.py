@@ -23,7 +23,7 @@ from ._agent import Agent, default_name
 from ._behavior_specs import Endpoint
 
 if TYPE_CHECKING:
-    from ..bidding.awards import AwardRule
+    from ..bidding._award_rules import AwardRule
     from ..messaging._port import Port, Route
 
 USUAL_S = 1e8
@@ -101,7 +101,7 @@ def check_recipient(to: object, several: str = "") -> None:
 
 def rule_of(award: object) -> AwardRule:
     """The rule, the lowest bid for None. Raises `ConfigurationError` for anything else."""
-    from ..bidding.awards import AwardRule, lowest_bid
+    from ..bidding._award_rules import AwardRule, lowest_bid
 
     if award is None:
         return lowest_bid()

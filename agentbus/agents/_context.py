@@ -14,8 +14,8 @@ from inspect import isawaitable
 from typing import Any, TypeVar
 
 from .. import _late as late
-from ..bidding.decisions import Decided
-from ..bidding.job_records import JobRecords
+from ..bidding._decision_history import Decided
+from ..bidding._job_records import JobRecords
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
@@ -207,7 +207,7 @@ class Context(Speaker):
         engagement = self._inbound.engagement if self._inbound else None
         if engagement is None:
             return None
-        from ..bidding.contracts import Engagement
+        from ..bidding._contracts import Engagement
 
         return engagement.contract if isinstance(engagement, Engagement) else None
 

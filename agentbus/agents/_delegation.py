@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from .._validation import check_duration
-from ..bidding.job_records import WINDOW_S
+from ..bidding._job_records import WINDOW_S
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
 from ._call_validation import check_team, is_number, rule_of
@@ -20,7 +20,7 @@ from ._deadline import check
 from ._sender_base import Sender
 
 if TYPE_CHECKING:
-    from ..bidding.delegating import Delegation
+    from ..bidding._buyer import Delegation
 
 R = TypeVar("R", bound=Message)
 
@@ -125,8 +125,8 @@ class Delegating(Sender):
     ) -> Delegation[R]:
         """A job to delegate: see `negotiate`. With `spoken`, its result comes in parts: the longest time without a
         part, and for all."""
-        from ..bidding.delegating import Delegation
-        from ..bidding.negotiation import Terms, invalid
+        from ..bidding._buyer import Delegation
+        from ..bidding._contract_net import Terms, invalid
 
         full_name(job)  # raises DefinitionError
         if not is_message_type(result):

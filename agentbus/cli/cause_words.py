@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from agentbus.bidding.proposals import AWARD
+from agentbus.bidding._codec import AWARD
 from agentbus.messaging._cause_history import LEFT_TYPE, SentAnswer, SentMessage, place_of
 from agentbus.messaging._serialization import sender_of
 

@@ -11,7 +11,7 @@ from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 
 from ..agents._context import Context
-from ..bidding.job_records import JobRecords
+from ..bidding._job_records import JobRecords
 from ..messaging._serialization import Cause, Frame, clip
 from .chat import Heard, Offer, Provider, Said, Usage
 

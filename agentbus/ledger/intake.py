@@ -15,8 +15,8 @@ from itertools import chain, repeat
 from math import inf
 from typing import Any, NamedTuple
 
-from ..bidding.decisions import Decided, job_id
-from ..bidding.decisions import written as told_decision
+from ..bidding._decision_history import Decided, job_id
+from ..bidding._decision_history import written as told_decision
 from ..errors import AgentBusError, Busy
 from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame
 from .answers import Answer, Answers

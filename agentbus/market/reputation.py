@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from math import ceil, fsum, inf, isfinite, log, log1p
 
 from .._validation import names, number, settle_numbers
-from ..bidding.awards import Bid as Offered
+from ..bidding._award_rules import Bid as Offered
 from ..errors import ConfigurationError
 
 MAX_AGENTS = 100_000

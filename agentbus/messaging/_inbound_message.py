@@ -71,7 +71,7 @@ Foreign = Literal["", "protobuf", "json"]
 
 class Engaging(Protocol):
     """The contract that a message's handler fulfils. It is notified of its progress. See
-    `bidding.contracts.Engagement`."""
+    `bidding._contracts.Engagement`."""
 
     def begin(self, stop: Callable[[], None], *, late: bool) -> bool:
         """The handler is about to run, and `stop` ends it; False: it need not run any more."""

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from ..agents._behavior_specs import RpcSpec
 from ..agents._host_protocols import AgentView
 from ..approvals import Question, Settle, asks_for
-from ..bidding.job_records import JobRecords
+from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
 from ..messaging._notes import send_note
 from ..messaging._serialization import Signs, full_name, sender_of

@@ -28,7 +28,7 @@ from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._context import Context
 from ..agents._host_protocols import AgentView
 from ..agents._middleware import Handler
-from ..bidding.job_records import JobRecords
+from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits
 from ..messaging._accepted_requests import Handling

@@ -19,20 +19,11 @@ from google.protobuf.message import DecodeError
 
 from ..agents._bidding_policies import Decision, Past
 from ..agents._host_protocols import AgentView
-from ..bidding.contracts import Contract, Engagement
-from ..bidding.decisions import JobKey, job_id
-from ..bidding.job_records import JobRecords
-from ..bidding.negotiation import Terms, invalid
-from ..bidding.proposals import (
-    AWARD,
-    CANCELLATION,
-    Award,
-    Called,
-    Cancellation,
-    call_of,
-    proposal,
-    rejection_of,
-)
+from ..bidding._codec import AWARD, CANCELLATION, Award, Called, Cancellation, call_of, proposal, rejection_of
+from ..bidding._contract_net import Terms, invalid
+from ..bidding._contracts import Contract, Engagement
+from ..bidding._decision_history import JobKey, job_id
+from ..bidding._job_records import JobRecords
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame, full_name

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from .._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
-from ..bidding.decisions import Decisions, written
+from ..bidding._decision_history import Decisions, written
 from ..errors import AgentBusError
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId

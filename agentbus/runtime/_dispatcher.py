@@ -131,7 +131,7 @@ class Intake:
 
     def _bid(self, worker: Worker, spec: PolicySpec, name: str) -> None:
         """Begins to hear calls for proposals."""
-        from ..bidding.proposals import CALL, REJECTION
+        from ..bidding._codec import CALL, REJECTION
         from ._bidder import Bidder
 
         routes, subjects = self._realm.routes, self._realm.subjects

@@ -34,7 +34,7 @@ from ..agents._requests import Speaker
 from ..agents._streamed_replies import Answer
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
-from ..bidding.job_records import JobRecords
+from ..bidding._job_records import JobRecords
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS

@@ -15,12 +15,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from ..bidding.awards import lowest_bid
-from ..bidding.decisions import JobKey, job_id
-from ..bidding.delegating import Delegation
-from ..bidding.job_records import WINDOW_S, JobRecords
-from ..bidding.negotiation import Terms, invalid
-from ..bidding.proposals import subcontracted
+from ..bidding._award_rules import lowest_bid
+from ..bidding._buyer import Delegation
+from ..bidding._codec import subcontracted
+from ..bidding._contract_net import Terms, invalid
+from ..bidding._decision_history import JobKey, job_id
+from ..bidding._job_records import WINDOW_S, JobRecords
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
 from ._behavior_worker import answer
 
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from ..agents._behavior_specs import PolicySpec
     from ..agents._bidding_policies import Decision
     from ..agents._host_protocols import AgentView
-    from ..bidding.contracts import Engagement
-    from ..bidding.deals import Deal
+    from ..bidding._contracts import Engagement
+    from ..bidding._job_results import Deal
     from ..messaging._inbound_message import Inbound
 
 WAITING = 1024

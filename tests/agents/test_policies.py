@@ -17,7 +17,7 @@ from agentbus import Agent, Context, competitive, cooperative, hybrid, on
 from agentbus.agents._agent import again
 from agentbus.agents._behavior_specs import Endpoint, PolicySpec
 from agentbus.agents._bidding_policies import RAISE, Past, PolicyState, Strategy, adaptive, reluctance, truthful
-from agentbus.bidding.negotiation import Terms
+from agentbus.bidding._contract_net import Terms
 from agentbus.errors import AgentNotFound, ConfigurationError, DefinitionError, HandlerFailed, InvalidBid, Refused
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from agentbus.bidding.awards import AwardRule, Bid, Ranked, best, lowest_bid, lowest_bids, second_price
+from agentbus.bidding._award_rules import AwardRule, Bid, Ranked, best, lowest_bid, lowest_bids, second_price
 from agentbus.errors import ConfigurationError, InvalidBid
 
 

@@ -11,7 +11,7 @@ import pytest
 import structlog
 from structlog.typing import FilteringBoundLogger
 
-from agentbus.bidding.decisions import LONGEST, Decisions, written
+from agentbus.bidding._decision_history import LONGEST, Decisions, written
 from agentbus.errors import NoBids
 
 LOG: FilteringBoundLogger = structlog.get_logger()

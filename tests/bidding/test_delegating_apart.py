@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Context, cooperative, rpc
-from agentbus.bidding.delegating import WINDOW_S
+from agentbus.bidding._buyer import WINDOW_S
 from agentbus.errors import AllFailed, DeadlineExceeded, NoBids, NoResponders, RequestFailed
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation

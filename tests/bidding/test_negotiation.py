@@ -11,9 +11,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from agentbus.bidding.awards import AwardRule, Bid, every, lowest_bid, second_price
-from agentbus.bidding.known_bidders import Audience
-from agentbus.bidding.negotiation import (
+from agentbus.bidding._award_rules import AwardRule, Bid, every, lowest_bid, second_price
+from agentbus.bidding._contract_net import (
     Accept,
     Cancel,
     Declined,
@@ -29,6 +28,7 @@ from agentbus.bidding.negotiation import (
     Tick,
     Withdrawn,
 )
+from agentbus.bidding._known_bidders import Audience
 from agentbus.errors import (
     AllFailed,
     Busy,

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, on, rpc
-from agentbus.bidding.decisions import KEPT, TOLD, Decisions, written
+from agentbus.bidding._decision_history import KEPT, TOLD, Decisions, written
 from agentbus.cli.arguments import again
 from agentbus.cli.decisions import read_decisions
 from agentbus.cli.program import parse

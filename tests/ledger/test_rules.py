@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.bidding.decisions import Decisions
+from agentbus.bidding._decision_history import Decisions
 from agentbus.errors import Busy, ConfigurationError, LedgerInvalid, SubjectError
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
 from agentbus.ledger.codec import ROOM, write_record

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from agentbus.bidding.awards import Bid, best, lowest_bid, lowest_bids
-from agentbus.bidding.negotiation import Ended, Fell, Negotiation, Proposed
+from agentbus.bidding._award_rules import Bid, best, lowest_bid, lowest_bids
+from agentbus.bidding._contract_net import Ended, Fell, Negotiation, Proposed
 from agentbus.errors import AllFailed, InvalidBid, Refused
 from agentbus.market import EscrowClient, EscrowLedger, Reputation, ReputationConfig, expected_gain
 from agentbus.testing import Simulation

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.bidding.awards import Bid as Offered
+from agentbus.bidding._award_rules import Bid as Offered
 from agentbus.errors import ConfigurationError
 from agentbus.market import Reputation, ReputationConfig, expected_gain
 from bench.markets import trust

@@ -150,9 +150,9 @@ PAGES: Mapping[str, Page] = {
             "agentbus.awards:best",
             "agentbus.awards:lowest_bids",
             "agentbus.awards:Bid",
-            "agentbus.bidding.deals:Deal",
-            "agentbus.bidding.deals:Winner",
-            "agentbus.bidding.contracts:Contract",
+            "agentbus.bidding._job_results:Deal",
+            "agentbus.bidding._job_results:Winner",
+            "agentbus.bidding._contracts:Contract",
         ),
         "An award rule says which bid for a job wins, and at what price: "
         "`ctx.delegate(job, Result, award=second_price())`.",

@@ -27,7 +27,7 @@ from agentbus import (
     lowest_bid,
     rpc,
 )
-from agentbus.bidding.job_records import JobRecords
+from agentbus.bidding._job_records import JobRecords
 from agentbus.errors import ConfigurationError, DefinitionError, PayloadTooLarge, SchemaMismatch
 from agentbus.messaging._stream_reader import WINDOW
 from agentbus.middleware import deadline, dedupe, limit, retry

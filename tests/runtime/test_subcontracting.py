@@ -12,10 +12,10 @@ import pytest
 
 from agentbus import Agent, Context, Node, Supervision, cooperative, hybrid, second_price
 from agentbus.agents._bidding_policies import Past
-from agentbus.bidding.decisions import Decided
-from agentbus.bidding.job_records import JobRecords
-from agentbus.bidding.negotiation import Terms
-from agentbus.bidding.proposals import AWARD, PROPOSAL, SUBCONTRACTED, Proposal, Subcontracted
+from agentbus.bidding._codec import AWARD, PROPOSAL, SUBCONTRACTED, Proposal, Subcontracted
+from agentbus.bidding._contract_net import Terms
+from agentbus.bidding._decision_history import Decided
+from agentbus.bidding._job_records import JobRecords
 from agentbus.errors import AllFailed, InvalidBid, NoBids, Refused, SchemaMismatch
 from agentbus.messaging._serialization import PLAIN, Frame, decode_frame, encode_frame
 from agentbus.runtime._subcontracting import WAITING

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, get_type_hints
 
 import agentbus
-from agentbus.bidding.awards import AwardRule
+from agentbus.bidding._award_rules import AwardRule
 
 ROOT = Path(agentbus.__file__).parents[1]
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from agentbus import AgentBusError, Context
-from agentbus.bidding.deals import Deal
+from agentbus.bidding._job_results import Deal
 from agentbus.conversations import Part
 
 from .agents import Subtask

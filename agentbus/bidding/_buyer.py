@@ -23,11 +23,19 @@ from ..messaging._call_registry import Call, parse_reply
 from ..messaging._port import TIMED, Port, serialize
 from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, Item, PartsCall, Reading
-from .deals import Deal, Winner
-from .decisions import JobKey, job_id
-from .job_records import WINDOW_S, JobRecords
-from .known_bidders import LOOK_S, Audience
-from .negotiation import (
+from ._codec import (
+    CANCELLATION,
+    PROPOSAL,
+    SUBCONTRACTED,
+    Award,
+    Cancellation,
+    Subcontracted,
+    award,
+    bid_of,
+    call,
+    rejection,
+)
+from ._contract_net import (
     Accept,
     Cancel,
     Declined,
@@ -47,25 +55,17 @@ from .negotiation import (
     Withdrawn,
     invalid,
 )
-from .proposals import (
-    CANCELLATION,
-    PROPOSAL,
-    SUBCONTRACTED,
-    Award,
-    Cancellation,
-    Subcontracted,
-    award,
-    bid_of,
-    call,
-    rejection,
-)
+from ._decision_history import JobKey, job_id
+from ._job_records import WINDOW_S, JobRecords
+from ._job_results import Deal, Winner
+from ._known_bidders import LOOK_S, Audience
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from ..messaging._deadline_queue import Bucket
     from ..peers import PeerView
-    from .awards import AwardRule, Ranked
+    from ._award_rules import AwardRule, Ranked
 
 R = TypeVar("R", bound=Message)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from .decisions import Decisions
+from ._decision_history import Decisions
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
-    from .delegating import Delegation
-    from .known_bidders import Audience
+    from ._buyer import Delegation
+    from ._known_bidders import Audience
 
 WINDOW_S = 0.5
 """The default for the longest time for bids, seconds. The buyer waits for so long if no bidder is known."""

@@ -17,8 +17,8 @@ from .._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._serialization import full_name
 from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
-from .awards import Bid, Ranked
-from .negotiation import Terms, invalid
+from ._award_rules import Bid, Ranked
+from ._contract_net import Terms, invalid
 
 __all__ = [
     "AWARD",

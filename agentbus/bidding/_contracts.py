@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from .negotiation import Terms
+    from ._contract_net import Terms
 
 
 class Contract(NamedTuple):

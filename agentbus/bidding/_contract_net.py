@@ -24,7 +24,7 @@ from math import inf
 from typing import Literal, NamedTuple, SupportsFloat
 
 from ..errors import AgentBusError, AllFailed, DeadlineExceeded, InvalidBid, NoBids, NoResponders, Refused
-from .awards import AwardRule, Bid, Ranked
+from ._award_rules import AwardRule, Bid, Ranked
 
 PATIENCE = 0.5
 """The share of the time left that a winner has while another could replace it, unless the buyer says seconds."""
