@@ -28,7 +28,7 @@ from rich.table import Table
 
 from agentbus import Agent, Context, Peer, PeerId, cooperative
 from agentbus.blackboard import Blackboard, Seat, local
-from agentbus.blackboard.codec import BoardStatusRequest
+from agentbus.blackboard._codec import BoardStatusRequest
 from agentbus.errors import AgentBusError
 from agentbus.limits import Watcher
 from agentbus.messaging._serialization import full_name

@@ -8,13 +8,13 @@
 
 from __future__ import annotations
 
-from .config import BlackboardConfig, lan, local, wan
-from .crdt import Board, Note, Stamp, Tally, Value
-from .machine import Gossip
-from .model import Status
-from .seat import Seat
-from .service import Blackboard
-from .watch import Watch
+from ._config import BlackboardConfig, lan, local, wan
+from ._crdt import Board, Note, Stamp, Tally, Value
+from ._machine import Gossip
+from ._model import Status
+from ._policy_access import Seat
+from ._service import Blackboard
+from ._watch import Watch
 
 __all__ = [
     "Blackboard",

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from agentbus import Agent, Context, Peer, PeerId, PeerView, cooperative
 from agentbus.blackboard import Blackboard, BlackboardConfig, local
-from agentbus.blackboard.codec import BoardStatusRequest
+from agentbus.blackboard._codec import BoardStatusRequest
 from agentbus.membership import Membership
 from agentbus.membership import local as members
 from agentbus.messaging._bus import MAX_HOPS

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from agentbus.blackboard import Note, Stamp, Tally, Value
-from agentbus.blackboard.codec import decode, encode
-from agentbus.blackboard.model import Packet, PacketKind
+from agentbus.blackboard._codec import decode, encode
+from agentbus.blackboard._model import Packet, PacketKind
 from agentbus.wire.v1.blackboard_pb2 import BoardGossip
 
 STAMP = Stamp(1_700_000_000_000, 3, "a@1f")

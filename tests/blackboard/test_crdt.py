@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.blackboard import Board, Note, Stamp, Tally, Value
-from agentbus.blackboard.clock import MAX_LOGICAL, HybridClock
-from agentbus.blackboard.crdt import BUCKETS, Id, Item, fingerprint
+from agentbus.blackboard._crdt import BUCKETS, Id, Item, fingerprint
+from agentbus.blackboard._hybrid_clock import MAX_LOGICAL, HybridClock
 
 VALUES: st.SearchStrategy[Value | None] = st.one_of(
     st.none(),

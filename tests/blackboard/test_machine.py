@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.blackboard import BlackboardConfig, Note, Stamp, Tally, lan, local, wan
-from agentbus.blackboard.crdt import Id, Item, fingerprint
-from agentbus.blackboard.machine import COMPLAINTS
-from agentbus.blackboard.model import Ahead, Outdone, Packet, PacketKind, Send
+from agentbus.blackboard._crdt import Id, Item, fingerprint
+from agentbus.blackboard._machine import COMPLAINTS
+from agentbus.blackboard._model import Ahead, Outdone, Packet, PacketKind, Send
 from agentbus.errors import BoardFull, ConfigurationError
 
 from .world import WALL, World

@@ -10,8 +10,8 @@ import pytest
 
 from agentbus import Agent, Context, Node, Supervision, competitive, cooperative, hybrid, on, rpc
 from agentbus.blackboard import Blackboard, BlackboardConfig, Note, Seat, Stamp, Value, local
-from agentbus.blackboard.codec import BoardGossip, BoardStatusRequest, StatusReply, encode
-from agentbus.blackboard.model import Packet, PacketKind
+from agentbus.blackboard._codec import BoardGossip, BoardStatusRequest, StatusReply, encode
+from agentbus.blackboard._model import Packet, PacketKind
 from agentbus.errors import AgentNotFound, BoardFull, HandlerFailed, NotConnected, NotSharing, PayloadTooLarge
 from agentbus.membership import Membership
 from agentbus.membership import local as members

@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 
 from agentbus.blackboard import BlackboardConfig, Gossip, Value
-from agentbus.blackboard.codec import decode, encode
-from agentbus.blackboard.model import Add, Changed, Effect, Packet, PacketKind, Peers, Put, Send
+from agentbus.blackboard._codec import decode, encode
+from agentbus.blackboard._model import Add, Changed, Effect, Packet, PacketKind, Peers, Put, Send
 from agentbus.wire.v1.blackboard_pb2 import BoardGossip
 
 WALL = 1_000_000.0

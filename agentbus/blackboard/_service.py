@@ -13,13 +13,13 @@ from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ..messaging._serialization import full_name
-from .codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status
-from .config import BlackboardConfig, lan
-from .crdt import Board
-from .machine import Gossip
-from .model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
-from .seat import Seat
-from .watch import Watch
+from ._codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status
+from ._config import BlackboardConfig, lan
+from ._crdt import Board
+from ._machine import Gossip
+from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
+from ._policy_access import Seat
+from ._watch import Watch
 
 PATIENCE_S = 0.1
 """The longest wait of a tick, seconds, and so the longest delay of the agent's end."""

@@ -18,10 +18,10 @@ from functools import partial
 
 from .. import _late as late
 from ..errors import BoardFull
-from .clock import HybridClock
-from .config import BlackboardConfig
-from .crdt import BUCKETS, MAX_WHOLE, Board, Id, Item, Note, Tally
-from .model import Add, Ahead, Changed, Effect, Event, Outdone, Packet, PacketKind, Peers, Put, Send
+from ._config import BlackboardConfig
+from ._crdt import BUCKETS, MAX_WHOLE, Board, Id, Item, Note, Tally
+from ._hybrid_clock import HybridClock
+from ._model import Add, Ahead, Changed, Effect, Event, Outdone, Packet, PacketKind, Peers, Put, Send
 
 SLACK = 2
 """The factor by which entries of other nodes may exceed the limits."""

@@ -8,11 +8,11 @@ from typing import Protocol
 
 from ..agents._agent import Agent
 from ..errors import NotSharing, PayloadTooLarge
-from .config import MAX_NAME_BYTES
-from .crdt import MAX_WHOLE, Board, Value
-from .machine import Gossip
-from .model import Add, Put
-from .watch import Watch
+from ._config import MAX_NAME_BYTES
+from ._crdt import MAX_WHOLE, Board, Value
+from ._machine import Gossip
+from ._model import Add, Put
+from ._watch import Watch
 
 
 class Host(Protocol):

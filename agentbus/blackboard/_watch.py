@@ -11,7 +11,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from .crdt import Value
+from ._crdt import Value
 
 
 class Watch:

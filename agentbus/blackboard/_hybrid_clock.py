@@ -9,7 +9,7 @@ Otherwise one wrong clock would always win (the same paper, section 5).
 
 from __future__ import annotations
 
-from .crdt import Stamp
+from ._crdt import Stamp
 
 MAX_LOGICAL = (1 << 32) - 1
 

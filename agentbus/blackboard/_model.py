@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from .crdt import Item, Value
+from ._crdt import Item, Value
 
 
 class PacketKind(IntEnum):
