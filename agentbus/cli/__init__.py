@@ -7,6 +7,6 @@ Data goes to standard output, everything else to standard error.
 
 from __future__ import annotations
 
-from .program import main
+from ._main import main
 
 __all__ = ["main"]

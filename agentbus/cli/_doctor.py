@@ -20,11 +20,11 @@ from agentbus.observability._terminal import shell_command
 from agentbus.transports.nats.jetstream import STREAM_MISSING, needed_changes
 from agentbus.transports.stream_values import StreamLimits, StreamSpec
 
-from .census import Census
-from .failures import UsageError, printable
-from .link import Link, linked, own_name
-from .output import line, note, record
-from .services import read_services
+from ._connection import Link, linked, own_name
+from ._discovery_census import Census
+from ._discovery_replies import read_services
+from ._error_output import UsageError, printable
+from ._output import line, note, record
 
 
 @dataclass(frozen=True, slots=True)

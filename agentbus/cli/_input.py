@@ -6,7 +6,7 @@ import json
 import sys
 from typing import BinaryIO
 
-from .failures import UsageError
+from ._error_output import UsageError
 
 MAX_INPUT_MIB = 256
 STANDARD_INPUT = "standard input"

@@ -9,8 +9,8 @@ from typing import Any
 from agentbus.errors import ConfigurationError
 from agentbus.learning import SavedRun, drop_run, list_runs
 
-from . import output
-from .joining import a_node
+from . import _output as output
+from ._temporary_node import a_node
 
 SETTINGS = ("rule", "server", "sample", "privacy")
 COLUMNS = ("NAME", "STATE", "ROUND", "EPSILON", *(name.upper() for name in SETTINGS), "PLAN")

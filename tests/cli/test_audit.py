@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.ledger import Ed25519, Key, Kind, Note, Record
 from agentbus.ledger.codec import write_record
 from agentbus.ledger.disk import Disk

@@ -11,7 +11,7 @@ import pytest
 from pydantic import SecretStr
 
 from agentbus import Agent, Context, Message, on, rpc
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.conversations import Ask, Model, Part, Usage, tool
 from agentbus.ledger import Kind, Record, verify
 from agentbus.ledger.codec import write_record

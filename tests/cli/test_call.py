@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, Refused, rpc
-from agentbus.cli import link as link_module
-from agentbus.cli.link import Link
+from agentbus.cli import _connection as link_module
+from agentbus.cli._connection import Link
 from agentbus.errors import DeadlineExceeded
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers

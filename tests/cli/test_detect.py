@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.cli import main
-from agentbus.cli.commands import detect
+from agentbus.cli.commands import _detect as detect
 from agentbus.detection.detectors import DETECTORS, make
 from tests.cli.commands import agentbus, line, python
 

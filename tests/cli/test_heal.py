@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus import Node
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.faults import LYING, SLOW, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local

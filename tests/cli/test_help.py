@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from agentbus import __version__
-from agentbus.cli.program import COMMANDS, main, parse
+from agentbus.cli._main import COMMANDS, main, parse
 from tests.cli.commands import ROOT, environment
 
 HEAVY = ("asyncio", "nats", "google", "rich", "structlog", "uvloop", "inspect", "ssl", "socket", "dataclasses")

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import structlog
 
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.errors import ConfigurationError
 from agentbus.security import Credentials, KeyPair
 from agentbus.security.admission import Admitted, Application, Quorum

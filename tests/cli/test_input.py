@@ -14,7 +14,7 @@ from itertools import chain, islice, repeat
 
 import pytest
 
-from agentbus.cli.detecting import BadInput, read
+from agentbus.cli._detect._scoring import BadInput, read
 from agentbus.detection.tables.reading import MAX_LINE
 from tests.cli.commands import agentbus, finish, line, running, start
 

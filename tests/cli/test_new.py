@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from tests.cli.commands import agentbus, environment, finish, line_with, running, start
 
 FILES = {"README.md", "agent.py", "test_agent.py"}

@@ -11,9 +11,9 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.cli import output
-from agentbus.cli.exporting import write_protos
-from agentbus.cli.failures import report
+from agentbus.cli import _output as output
+from agentbus.cli._error_output import report
+from agentbus.cli._proto._export import write_protos
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security.keys import read_private
 from agentbus.transports.embedded.lock import make_private

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 from agentbus import Node
-from agentbus.cli import protoc
+from agentbus.cli._proto import _protoc as protoc
 from agentbus.errors import AgentNotFound, ConfigurationError
 from tests.cli.commands import agentbus, environment
 from tests.cli.world import Thermostat
@@ -134,7 +134,7 @@ def test_a_folder_that_can_not_be_written_is_named(protos: Path, tmp_path: Path)
 
 
 def test_a_set_without_its_imports_is_named(protos: Path) -> None:
-    from agentbus.cli.known_types import KnownTypes
+    from agentbus.cli._types._registry import KnownTypes
 
     target = protos / "set"
     words = ["-I", str(protos), "-o", str(target), "city/cars/v1/cars.proto"]
@@ -146,7 +146,7 @@ def test_a_set_without_its_imports_is_named(protos: Path) -> None:
 
 
 def test_a_set_may_lack_the_well_known_types(tmp_path: Path) -> None:
-    from agentbus.cli.known_types import KnownTypes
+    from agentbus.cli._types._registry import KnownTypes
 
     imports = 'import "google/protobuf/timestamp.proto";'
     text = CITY.format(name="clock", imports=imports, message="Tick", fields="google.protobuf.Timestamp at = 1;")

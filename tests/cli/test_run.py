@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.cli.commands import run
+from agentbus.cli.commands import _run as run
 from agentbus.runtime._node import DRAIN_S
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from tests.cli.commands import agentbus, end, line, line_with, python, running

@@ -13,8 +13,8 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus._subjects import Subjects
-from agentbus.cli.decoding import open_body, type_in
-from agentbus.cli.known_types import KnownTypes, load_types
+from agentbus.cli._tap._decoding import open_body, type_in
+from agentbus.cli._types._registry import KnownTypes, load_types
 from agentbus.declared.codec import DESCRIBE, TypeDescriptions
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame
 from examples.climate.v1.climate_pb2 import Alarm, Reading

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from agentbus.cli.arguments import duration, seconds, whole_seconds
-from agentbus.cli.program import COMMANDS, main, parse
+from agentbus.cli._common_options import duration, seconds, whole_seconds
+from agentbus.cli._main import COMMANDS, main, parse
 from tests.reference.commands import parser, verbs
 
 

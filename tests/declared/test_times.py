@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 import pytest
 
 from agentbus import Message, Time, field
-from agentbus.cli.failures import UsageError
-from agentbus.cli.known_types import load_types
+from agentbus.cli._error_output import UsageError
+from agentbus.cli._types._registry import load_types
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._serialization import parse_json
 

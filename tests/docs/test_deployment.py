@@ -17,7 +17,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Backoff, Context, DeadlineExceeded, Node, StreamLimits, cooperative, every, on, rpc
 from agentbus._subjects import matches
-from agentbus.cli.program import parse
+from agentbus.cli._main import parse
 from agentbus.storage import Bucket, Put
 
 from ..nats_server import NatsServer

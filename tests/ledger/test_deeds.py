@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Context, Node, Refused, on
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer
 from agentbus.healing.codec import HealingAction

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.cli.program import main
+from agentbus.cli._main import main
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Checkpoint, Folder, Kind, Log, Record, verify
 from agentbus.ledger.codec import write_record

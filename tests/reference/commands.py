@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
 
-from agentbus.cli import program
-from agentbus.cli.arguments import add_link, add_types
+from agentbus.cli import _main as program
+from agentbus.cli._common_options import add_link, add_types
 
 from .markdown import cell, code, table, text
 

@@ -11,9 +11,9 @@ from agentbus.content.store import Tree
 from agentbus.errors import AgentBusError
 from agentbus.observability._terminal import listed_name
 
-from ..output import line, note, record
-from .progress import Progress, sized
-from .store import opened, warn, with_node
+from .._output import line, note, record
+from ._local_store import opened, warn, with_node
+from ._progress import Progress, sized
 
 
 def verify(arguments: Namespace) -> int:

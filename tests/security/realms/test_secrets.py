@@ -161,7 +161,7 @@ async def test_a_damaged_file_is_refused_and_not_quoted(world: World, tmp_path: 
 def test_importing_agentbus_needs_no_security_extra() -> None:
     code = (
         "import sys; sys.modules['cryptography'] = sys.modules['nacl'] = sys.modules['nkeys'] = None\n"
-        "import agentbus, agentbus.node, agentbus.cli.program, agentbus.cli.run\n"
+        "import agentbus, agentbus.node, agentbus.cli._main, agentbus.cli.run\n"
         "import agentbus.cli.realm, agentbus.cli.identity"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=120)

@@ -1,0 +1,219 @@
+"""A connection for one command: asks, and gathers answers, as any NATS client would.
+
+Invariant: every wait ends; at most `MAX_ANSWERS` answers are kept, and `MAX_BYTES` of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+from collections import deque
+from collections.abc import AsyncGenerator, Generator
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+
+from agentbus._subjects import Subjects
+from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
+from agentbus.observability import logs
+from agentbus.runtime._identity_protocol import NodeIdentity
+from agentbus.transports import open_transport
+from agentbus.transports.transport import Denial, Headers, LinkState, LinkWatcher, Transport
+
+from ._discovery_census import Census
+from ._output import note
+
+CONNECT_S = 3.0
+"""Seconds to connect in."""
+START_S = 10.0
+"""Seconds to connect in where a server may have to be started first."""
+MAX_ANSWERS = 100_000
+"""Answers that are kept for their reader."""
+MAX_BYTES = 64 << 20
+"""The most bytes of them, but for the last one."""
+QUIET_S = 0.3
+"""Gathering ends when for so many seconds no further answer has come."""
+
+
+class Inbox:
+    """What has come for one request and is not read yet.
+
+    Attributes:
+        full: more has come than is kept. The rest is missing.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[bytes, Headers]] = deque()
+        self._bytes = 0
+        self._news = asyncio.Event()
+        self.full = False
+
+    def put(self, _subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
+        """What a transport's receiver is called with."""
+        self.full |= len(self._waiting) >= MAX_ANSWERS or self._bytes >= MAX_BYTES
+        if not self.full:
+            self._waiting.append((body, headers or {}))
+            self._bytes += len(body)
+        self._news.set()
+
+    async def next(self, timeout_s: float) -> tuple[bytes, Headers] | None:
+        """The next answer; None if there is none within that time, or if it is missing."""
+        if not self._waiting and not self.full:
+            self._news.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._news.wait()
+        if not self._waiting:
+            return None
+        answer = self._waiting.popleft()
+        self._bytes -= len(answer[0])
+        return answer
+
+
+class Link:
+    """A connected transport, and an inbox on it."""
+
+    def __init__(self, transport: Transport, name: str, realm: str) -> None:
+        self.transport = transport
+        self._inbox = f"{Subjects(realm).realm}.in.{name}"
+        self._requests = 0
+
+    async def ask(
+        self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float
+    ) -> tuple[bytes, Headers]:
+        """The first answer: its body and headers.
+
+        Raises:
+            NoResponders: nobody listens on the subject.
+            DeadlineExceeded: no answer in time.
+        """
+        async with aclosing(self.answers(subject, body, headers, idle_s=timeout_s)) as answers:
+            return await anext(answers)
+
+    async def answers(
+        self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float
+    ) -> AsyncGenerator[tuple[bytes, Headers]]:
+        """The body and headers of all that comes, until the caller has heard enough.
+
+        Raises:
+            NoResponders: nobody listens on the subject.
+            Unauthorized: this identity may not ask there.
+            DeadlineExceeded: nothing has come for `idle_s` seconds, or more than could be kept.
+        """
+        with self._asked(subject, body, headers) as inbox:
+            answer = await inbox.next(idle_s)
+            if answer is None:
+                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s: ask for more with --timeout")
+            reply, told = answer
+            if told.get("Status") == "401" and not reply:
+                raise Unauthorized(told.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
+            if told.get("Status") == "503" and not reply:
+                raise NoResponders(f"nobody listens on {subject!r}: is the agent running, in this realm?")
+            while answer is not None:
+                yield answer
+                answer = await inbox.next(idle_s)
+        if inbox.full:
+            raise DeadlineExceeded("the answer was cut off: it came faster than its parts could be printed")
+        raise unfinished(idle_s)
+
+    async def collect(
+        self, subject: str, body: bytes = b"", *, timeout_s: float, census: Census | None = None
+    ) -> list[bytes]:
+        """All answers that come until it has been quiet for `QUIET_S`, or the time is over.
+
+        Args:
+            census: takes the answers to a question to all agents. As long as it misses some, the time begins anew with
+                each answer.
+
+        Raises:
+            Unauthorized: this identity may not ask there.
+        """
+        answers = await self._gather(subject, body, timeout_s, census)
+        for _, headers in answers:
+            if isinstance(headers, Denial):
+                raise Unauthorized(f"{headers.get('Nats-Service-Error', subject)}; that of an operator does")
+        return [body for body, headers in answers if "Status" not in headers]
+
+    async def _gather(
+        self, subject: str, body: bytes, timeout_s: float, census: Census | None
+    ) -> list[tuple[bytes, Headers]]:
+        loop = asyncio.get_running_loop()
+        answers: list[tuple[bytes, Headers]] = []
+        deadline = loop.time() + timeout_s
+        with self._asked(subject, body, None) as inbox:
+            while len(answers) < MAX_ANSWERS and not (answers and "Status" in answers[-1][1]):
+                more = census is not None and not census.complete
+                left_s = timeout_s if more else deadline - loop.time()
+                answer = await inbox.next(min(left_s, QUIET_S) if answers and not more else left_s)
+                if answer is None:
+                    break  # the time is over: what has come is the answer
+                answers.append(answer)
+                if census is not None:
+                    census.add(answer[0])
+        return answers
+
+    @contextmanager
+    def _asked(self, subject: str, body: bytes, headers: Headers | None) -> Generator[Inbox]:
+        """Sends a request. What comes for it is in the inbox, until the block ends."""
+        self._requests += 1
+        reply = f"{self._inbox}.{self._requests}"
+        inbox = Inbox()
+        subscription = self.transport.subscribe(reply, inbox.put)
+        try:
+            self.transport.send(subject, body, reply, headers)
+            yield inbox
+        finally:
+            subscription.unsubscribe()
+
+
+def unfinished(idle_s: float) -> DeadlineExceeded:
+    """The error of an answer in parts that has begun, and then has not gone on for `idle_s` seconds."""
+    return DeadlineExceeded(
+        f"the answer has not ended, and nothing more came for {idle_s:g} s: ask for more with --timeout"
+    )
+
+
+def own_name() -> str:
+    """A name that no other command has, which can't be guessed: answers come to it."""
+    return f"cli-{os.getpid()}-{secrets.token_hex(8)}"
+
+
+def connect_s(transport: Transport) -> float:
+    """Seconds for a command to connect in."""
+    return START_S if transport.url.startswith("embedded:") else CONNECT_S
+
+
+def link_watcher() -> LinkWatcher:
+    """Says on standard error when the connection is lost, and when it is back."""
+    was = [LinkState.CONNECTING]
+
+    def watch(state: LinkState, why: str) -> None:
+        if state is LinkState.RECONNECTING or (state is LinkState.CONNECTED and was[-1] is LinkState.RECONNECTING):
+            note(f"{state.value}: {why}" if why else state.value)
+        was[-1] = state
+
+    return watch
+
+
+@asynccontextmanager
+async def linked(url: str | None, realm: str, identity: NodeIdentity | None = None) -> AsyncGenerator[Link]:
+    """A link to a broker, closed at the end. Says on standard error when it is lost, and when it is back.
+
+    Args:
+        url: where the broker is.
+        realm: the realm's name.
+        identity: who to be.
+
+    Raises:
+        UnknownScheme, NotConnected, Unauthorized, ServerFailed, SubjectError.
+    """
+    logs.configure("error")
+    name = own_name()
+    transport = identity.connection(url) if identity else open_transport(url, name=name)
+    if identity is not None:
+        name = f"{identity.node}.{name}"  # the broker lets it hear what is for its node only
+    link = Link(transport, name, realm)
+    await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
+    try:
+        yield link
+    finally:
+        await transport.close()

@@ -1,0 +1,171 @@
+"""Types that agents describe: a command then needs no code of theirs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.message import DecodeError
+
+from agentbus._subjects import Subjects, check_name
+from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
+from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
+from agentbus.messaging._inbound_message import foreign_error
+
+from .._connection import Link, linked
+from .._discovery_census import Census
+from .._discovery_replies import Service, read_services
+from ._registry import KnownTypes
+
+if TYPE_CHECKING:
+    from agentbus.runtime._identity_protocol import NodeIdentity
+    from agentbus.runtime._node import Node
+
+    from .._tap._decoding import Seen
+
+ANSWER_S = 1.0
+"""Seconds in which an agent must describe its types."""
+
+
+async def described_by(link: Link, realm: str, agent: str, types: Iterable[str] = ()) -> FileDescriptorSet:
+    """The files that define types that an agent knows: by default all that it hears and answers.
+
+    Raises:
+        NoResponders, DeadlineExceeded: the agent does not answer.
+        SchemaMismatch: it can't describe types.
+    """
+    subject = Subjects(realm).agent(agent, DESCRIBE)
+    body = DescribeTypes(types=types).SerializeToString()
+    reply, told = await link.ask(subject, body, None, timeout_s=ANSWER_S)
+    if error := foreign_error(told):
+        raise SchemaMismatch(f"agent {agent!r} describes no types: {error}")
+    return TypeDescriptions.FromString(reply).files
+
+
+async def files_of_agent(
+    url: str | None, realm: str, identity: NodeIdentity | None, agent: str
+) -> Sequence[FileDescriptorProto]:
+    """The files that define the types of a running agent.
+
+    Raises:
+        NoResponders: it is not there.
+        SchemaMismatch: it can't describe types.
+    """
+    async with linked(url, realm, identity) as link:
+        return (await described_by(link, realm, check_name(agent, "agent"))).file
+
+
+async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
+    """Makes the types of an agent known that it describes in a signed answer; leaves it when it can't."""
+    try:
+        answer = await node.request(DescribeTypes(), TypeDescriptions, to=agent, timeout_s=ANSWER_S)
+    except SchemaMismatch:
+        return
+    except Unauthorized as error:
+        if "its role does not allow it" not in str(error):
+            raise
+        raise Unauthorized(f"{error}; that of an operator does") from None
+    known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
+
+
+class Learner:
+    """Has the senders of messages describe their types.
+
+    Each type is described once. A sender whose message has further fields, as of a newer program, describes its own
+    version.
+
+    Args:
+        link: what they are asked by.
+        realm: theirs.
+        known: where their types are added.
+    """
+
+    def __init__(self, link: Link, realm: str, known: KnownTypes) -> None:
+        self._link = link
+        self._realm = realm
+        self._known = known
+        self._given = known.names
+        self._asked: set[str] = set()
+        self._versions: dict[tuple[str, str], KnownTypes] = {}  # by type, and by the sender with its epoch
+
+    async def decoded(self, seen: Seen) -> Seen:
+        """The message, decoded if somebody can describe its type."""
+        if not seen.type or seen.type in self._given:
+            return seen
+        if self._known.get(seen.type) is not None:
+            return await self._of_version(seen)
+        if seen.fields is None:
+            return seen
+        if seen.type not in self._asked:
+            self._asked.add(seen.type)
+            await self._learn(seen.type, seen.source)
+        if self._known.get(seen.type) is None:
+            return seen
+        return await self._of_version(_read(seen, self._known))
+
+    async def _of_version(self, seen: Seen) -> Seen:
+        if seen.note or not seen.id or not self._known.lacks(seen.type, seen.body):
+            return seen
+        version = seen.type, seen.id.rpartition(":")[0]
+        if version not in self._versions:
+            self._versions[version] = KnownTypes()
+            await self._ask(seen.source, seen.type, self._versions[version])
+        own = self._versions[version]
+        return seen if own.get(seen.type) is None else _read(seen, own)
+
+    async def _learn(self, kind: str, source: str) -> None:
+        """The sender knows the type; for one that is no agent, those that hear or answer it do."""
+        if source and await self._ask(source, kind, self._known):
+            return
+        for service in read_services(await self._link.collect("$SRV.INFO", timeout_s=ANSWER_S, census=Census()), ()):
+            handles = service.realm == self._realm and _handles(service, kind)
+            if handles and await self._ask(service.name, kind, self._known):
+                return
+
+    async def _ask(self, agent: str, kind: str, known: KnownTypes) -> bool:
+        try:
+            files = await described_by(self._link, self._realm, agent, [kind])
+            known.add_set(files.SerializeToString(), f"what agent {agent!r} describes")
+        except (AgentBusError, ConfigurationError):
+            return False
+        return known.get(kind) is not None
+
+
+async def search_type(link: Link, realm: str, kind: str, ask: Callable[[str], Awaitable[FileDescriptorSet]]) -> bytes:
+    """Return the descriptor set of a type from any running agent that knows it, or empty bytes.
+
+    Agents that handle the type are preferred. Any agent can describe the types that its process has imported, so one
+    agent of each other node is asked as well.
+
+    Args:
+        ask: returns the named agent's description of the type.
+    """
+    answers = await link.collect("$SRV.INFO", timeout_s=ANSWER_S, census=Census())
+    agents = [each for each in read_services(answers, ()) if each.realm == realm]
+    handlers = [each.name for each in agents if _handles(each, kind)]
+    others = {each.node: each.name for each in agents}.values()
+
+    async def described(agent: str) -> bytes:
+        try:
+            return (await ask(agent)).SerializeToString()
+        except (AgentBusError, DecodeError):
+            return b""
+
+    for names in (handlers, others):
+        if found := next(filter(None, await asyncio.gather(*map(described, dict.fromkeys(names)))), b""):
+            return found
+    return b""
+
+
+def _handles(service: Service, kind: str) -> bool:
+    return kind in " ".join(service.behaviors.values()).replace(",", " ").split()
+
+
+def _read(seen: Seen, known: KnownTypes) -> Seen:
+    try:
+        return replace(seen, message=known.read(seen.type, seen.body), fields=None, note="")
+    except SchemaMismatch as error:
+        return replace(seen, note=str(error))

@@ -1,0 +1,47 @@
+"""Write a project to start from: an agent, its tests and a README."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+
+from agentbus.observability._terminal import shell_word
+
+from .._error_output import UsageError
+
+PROJECT = Path(__file__).parents[1] / "project"
+FILES = ("agent.py", "test_agent.py", "README.md")
+
+
+def configure(parser: ArgumentParser) -> None:
+    """The command's words."""
+    parser.add_argument("folder", type=Path, metavar="FOLDER", help="a new folder, or an empty one")
+
+
+def execute(arguments: Namespace) -> int:
+    """Writes the files, and says how to go on."""
+    from .. import _output as output
+
+    folder: Path = arguments.folder
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        if any(folder.iterdir()):
+            raise UsageError(f"{folder} is not empty: name a new folder")
+        for name in FILES:
+            (folder / name).write_bytes((PROJECT / name).read_bytes())
+    except FileExistsError:
+        raise UsageError(f"{folder} is a file: name a new folder") from None
+    except (OSError, ValueError) as error:
+        raise UsageError(f"can't write {folder}: {error}") from None
+    if arguments.json:
+        output.record({"folder": str(folder.absolute()), "files": list(FILES)})
+        return 0
+    output.line(_NEXT.format(folder=shell_word(folder)))
+    return 0
+
+
+_NEXT = """\
+cd {folder}
+agentbus run agent:Thermostat                                       # runs the agent until Ctrl-C
+agentbus call thermostat Reading '{{"room": "hall", "celsius": 18}}'  # from a second shell: asks the agent
+python -m pytest                                                    # runs its tests"""
