@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from .bidding._award_rules import AwardRule as AwardRule
     from .bidding._contracts import Contract as Contract
     from .bidding._job_results import Deal as Deal
-    from .content.service import Content as Content
+    from .content._service import Content as Content
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
     from .conversations.tools.finding import Wanted as Wanted
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 else:
     _MODULES = {
         "AwardRule": "agentbus.bidding._award_rules",
-        "Content": "agentbus.content.service",
+        "Content": "agentbus.content._service",
         "Context": "agentbus.agents._context",
         "Contract": "agentbus.bidding._contracts",
         "DeadLetters": "agentbus.messaging._dead_letters",

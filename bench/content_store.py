@@ -25,7 +25,7 @@ from statistics import median
 from rich.console import Console
 from rich.table import Table
 
-from agentbus.content.cid import RAW, Cid, cid_of
+from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.store import BlockStore, Tree
 
 from . import machine

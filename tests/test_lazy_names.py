@@ -112,7 +112,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
     others = {
         "agentbus.agents._bidding_policies",
         "agentbus.bidding._contract_net",
-        "agentbus.content.service",
+        "agentbus.content._service",
         "agentbus.declared.message",
         "agentbus.messaging._dead_letters",
         "agentbus.runtime._approval_worker",

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
 
     from .._subjects import Subjects
     from ..approvals import ApprovalDesk
-    from ..content.door import Door
-    from ..content.service import Content
+    from ..content._lazy_service import Door
+    from ..content._service import Content
     from ..errors import AgentStopped
     from ..messaging._durable_streams import DurableStreams
     from ..messaging._inbound_message import Inbound

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ..wire.v1.content_pb2 import Blob
-    from .listing import Entry
-    from .reader import Reader
-    from .service import Content
+    from ._folder_listing import Entry
+    from ._reader import Reader
+    from ._service import Content
     from .store import Verification
 
 __all__ = ["Blob", "Content", "Entry", "Reader", "Verification"]
 
 MODULES = {
     "Blob": "agentbus.wire.v1.content_pb2",
-    "Content": "agentbus.content.service",
-    "Entry": "agentbus.content.listing",
-    "Reader": "agentbus.content.reader",
+    "Content": "agentbus.content._service",
+    "Entry": "agentbus.content._folder_listing",
+    "Reader": "agentbus.content._reader",
     "Verification": "agentbus.content.store",
 }
 

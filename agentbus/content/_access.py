@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .cid import Cid
+from ._cid import Cid
 from .store import BlockStore, Tree
 from .store._removal import roots_of
 

@@ -14,8 +14,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from ._cid import Cid
 from ._file_lock import POLL_S, FileLock, try_lock_file
-from .cid import Cid
 
 Progress = Callable[[int, int], None]
 FOLDER = "downloads"

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..errors import ContentInvalid
+from ._dag import Link
+from ._file_dag import Write
+from ._folder_dag import build_folder, build_symlink
 from ._links import Selection, inside_target, is_cached_file
-from .dag import Link
-from .files import Write
-from .folders import build_folder, build_symlink
 
 HIDDEN_NAMED = 10
 """Hidden entries that the warning names. The others are counted."""

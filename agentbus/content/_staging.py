@@ -23,8 +23,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Self
 
+from ._cid import Buffer
 from ._file_lock import POLL_S, FileLock, try_lock_file, try_lock_folder
-from .cid import Buffer
 
 LOCK, PART = ".agentbus-lock", ".agentbus-part"
 TEMPORARY = re.compile(r"\..*\.[0-9a-f]{8}\.agentbus-(lock|part)", re.DOTALL)

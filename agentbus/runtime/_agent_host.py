@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..agents._bidding_policies import PolicyState
     from ..agents._host_protocols import Handled, NodeView
     from ..approvals import ApprovalDesk
-    from ..content.service import Content
+    from ..content._service import Content
     from ..messaging._port import Port
     from ..observability.activity import Activity
     from ..peers import Electorate, PeerView

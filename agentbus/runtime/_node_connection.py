@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
-from ..content.carrying import ContentCarrier
-from ..content.door import Door
+from ..content._large_messages import ContentCarrier
+from ..content._lazy_service import Door
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus

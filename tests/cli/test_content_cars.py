@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.car import frame, read_car, write_header
+from agentbus.content._car import frame, read_car, write_header
 from tests.cli.test_content import Shell
 
 

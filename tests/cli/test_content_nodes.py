@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from agentbus import Node
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper
 from tests.cli.commands import end, line, running

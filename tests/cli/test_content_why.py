@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from agentbus import Node
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper
 from tests.cli.test_content import Shell

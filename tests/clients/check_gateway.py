@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.content.gateway import Gateway
 from agentbus.content.store import BlockStore
 from tests.content.gateway.shelf import add, folder, open_store, piece, raw

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from agentbus.content.cid import DAG_PB, Buffer, Cid, cid_of, verify, write_number
-from agentbus.content.dag import Kind
-from agentbus.content.files import FileWalk
+from agentbus.content._cid import DAG_PB, Buffer, Cid, cid_of, verify, write_number
+from agentbus.content._dag import Kind
+from agentbus.content._file_dag import FileWalk
 
 
 class Blocks(dict[Cid, bytes]):

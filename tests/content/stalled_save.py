@@ -8,9 +8,9 @@ import signal
 import sys
 from pathlib import Path
 
-from agentbus.content.files import FileWalk
-from agentbus.content.hashing import add_path
-from agentbus.content.saving import save_in_thread
+from agentbus.content._file_dag import FileWalk
+from agentbus.content._file_hashing import add_path
+from agentbus.content._save import save_in_thread
 
 
 async def main(source: str, target: str, *options: str) -> None:

@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 
-from agentbus.content.adding import Addition, add
-from agentbus.content.gateway.blocks import PublicBlocks
-from agentbus.content.station import open_store
+from agentbus.content._add import Addition, add
+from agentbus.content._backend import open_store
+from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound
 from agentbus.testing import Simulation

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.content.cid import RAW, cid_of
-from agentbus.content.dag import Link
-from agentbus.content.files import CHUNK, FileBuilder, ignore
-from agentbus.content.folders import build_folder, build_symlink
+from agentbus.content._cid import RAW, cid_of
+from agentbus.content._dag import Link
+from agentbus.content._file_dag import CHUNK, FileBuilder, ignore
+from agentbus.content._folder_dag import build_folder, build_symlink
 
 EMPTY = Link("", 0, cid_of(RAW, b""))
 

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.content.car import VERSION_2, frame, read_car, write_header
-from agentbus.content.cid import MAX_BLOCK, RAW, cid_of, write_number
+from agentbus.content._car import VERSION_2, frame, read_car, write_header
+from agentbus.content._cid import MAX_BLOCK, RAW, cid_of, write_number
 from agentbus.errors import ContentInvalid
 
 BLOCKS = [(cid_of(RAW, data), data) for data in (b"", b"abc", bytes(MAX_BLOCK))]

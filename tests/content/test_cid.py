@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.content.cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of, parse_path, verify
+from agentbus.content._cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of, parse_path, verify
 from agentbus.errors import ContentInvalid
 
 HELLO = cid_of(RAW, b"hello world\n")

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.content.cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of
-from agentbus.content.dag import Kind, Link, Node, decode_node, encode_node, links
+from agentbus.content._cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of
+from agentbus.content._dag import Kind, Link, Node, decode_node, encode_node, links
 from agentbus.errors import ContentInvalid
 
 from .blocks import field, link, unixfs

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.content import files
-from agentbus.content.cid import RAW, Cid, cid_of
-from agentbus.content.dag import Kind
-from agentbus.content.files import CHUNK, FileBuilder, FileWalk
+from agentbus.content import _file_dag as files
+from agentbus.content._cid import RAW, Cid, cid_of
+from agentbus.content._dag import Kind
+from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk
 from agentbus.errors import ContentInvalid
 
 from .blocks import Blocks, field, link, unixfs

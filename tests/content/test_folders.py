@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.content import folders
-from agentbus.content.cid import DAG_PB, RAW, Cid, cid_of
-from agentbus.content.dag import Kind, Link, read_node
-from agentbus.content.folders import FolderWalk, build_folder, build_symlink, check_name, name_hash, read_folder
+from agentbus.content import _folder_dag as folders
+from agentbus.content._cid import DAG_PB, RAW, Cid, cid_of
+from agentbus.content._dag import Kind, Link, read_node
+from agentbus.content._folder_dag import FolderWalk, build_folder, build_symlink, check_name, name_hash, read_folder
 from agentbus.errors import ContentInvalid
 
 from .blocks import Blocks, field, link, unixfs

@@ -8,8 +8,8 @@ WORKERS = """
 import asyncio, os, sys, traceback
 from pathlib import Path
 from agentbus import Node
-from agentbus.content.cid import RAW, cid_of
-from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content._cid import RAW, cid_of
+from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import Closed
 
@@ -67,7 +67,7 @@ assert store.warnings() == []
 BUSY = """
 import os, sys, threading
 from pathlib import Path
-from agentbus.content.station import open_store
+from agentbus.content._backend import open_store
 from tests.content.store.blocks import add, whole
 from tests.content.store.killed import forked
 

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.content.adding import Addition, add
-from agentbus.content.cid import RAW, cid_of
-from agentbus.content.dag import Kind, Link
-from agentbus.content.dag import Node as Block
-from agentbus.content.files import write_node
+from agentbus.content._add import Addition, add
+from agentbus.content._cid import RAW, cid_of
+from agentbus.content._dag import Kind, Link
+from agentbus.content._dag import Node as Block
+from agentbus.content._file_dag import write_node
 from agentbus.content.store import Tree
 from agentbus.errors import ConfigurationError, ContentFailed, Unauthorized
 from agentbus.security import KeyPair

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from agentbus.content._cid import Buffer, Cid
+from agentbus.content._dag import Kind, read_node
+from agentbus.content._file_dag import CHUNK, FileBuilder
+from agentbus.content._file_hashing import RUN, add_path, address
+from agentbus.content._folder_dag import read_folder
 from agentbus.content._links import Selection
-from agentbus.content.cid import Buffer, Cid
-from agentbus.content.dag import Kind, read_node
-from agentbus.content.files import CHUNK, FileBuilder
-from agentbus.content.folders import read_folder
-from agentbus.content.hashing import RUN, add_path, address
 from agentbus.errors import ContentFailed, ContentInvalid
 
 from .blocks import Blocks

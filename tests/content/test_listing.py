@@ -6,8 +6,8 @@ import os
 from pathlib import Path
 
 from agentbus import Node
-from agentbus.content.adding import blocks
-from agentbus.content.cid import RAW, Cid
+from agentbus.content._add import blocks
+from agentbus.content._cid import RAW, Cid
 
 from .trees import Symlink, make
 

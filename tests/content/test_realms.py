@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.errors import ContentNotFound
 
 URL = "memory://realms"

@@ -8,8 +8,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.content._access import wider_access
-from agentbus.content.cid import Cid
-from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content._cid import Cid
+from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentNotFound
 from tests.content.store.blocks import LIMIT, REALM, block

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.content.cid import RAW, Buffer, Cid, cid_of
-from agentbus.content.dag import Kind, Link, Node, read_node
-from agentbus.content.files import CHUNK, FileBuilder, FileWalk, write_node
-from agentbus.content.sealed import SealedWalk, Sealer
+from agentbus.content._cid import RAW, Buffer, Cid, cid_of
+from agentbus.content._dag import Kind, Link, Node, read_node
+from agentbus.content._encrypted_files import SealedWalk, Sealer
+from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk, write_node
 from agentbus.errors import ContentInvalid
 
 KEY = bytes(range(32))

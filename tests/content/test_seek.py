@@ -11,11 +11,11 @@ from random import Random
 import pytest
 
 from agentbus import Node
-from agentbus.content.cid import Cid
-from agentbus.content.files import FileWalk
-from agentbus.content.reader import Reader
+from agentbus.content._cid import Cid
+from agentbus.content._file_dag import FileWalk
+from agentbus.content._reader import Reader
 from agentbus.content.store import BlockStore
-from agentbus.content.transfer import fetcher
+from agentbus.content.transfer import _downloader as fetcher
 from agentbus.errors import ContentNotFound
 from tests.content.store.blocks import stored
 

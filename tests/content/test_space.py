@@ -10,8 +10,9 @@ from random import Random
 import pytest
 
 from agentbus import Node
-from agentbus.content.cid import Cid
-from agentbus.content.store import _space, segments
+from agentbus.content._cid import Cid
+from agentbus.content.store import _segments as segments
+from agentbus.content.store import _space
 from agentbus.errors import ContentStoreFull
 from tests.content.store.blocks import stored
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, on_start
-from agentbus.content.cid import Cid
-from agentbus.content.provenance.claims import Proof, read_claim
+from agentbus.content._cid import Cid
+from agentbus.content.provenance._signed_statements import Proof, read_claim
 from agentbus.content.store import BlockStore
 from agentbus.errors import ConfigurationError, ContentInvalid, ContentNotFound
 

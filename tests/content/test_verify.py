@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from agentbus import Node
-from agentbus.content.cid import RAW, Cid, cid_of
+from agentbus.content._cid import RAW, Cid, cid_of
 from tests.content.store.blocks import damage
 from tests.waiting import until
 

@@ -10,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from agentbus.content.adding import Addition, blocks, keep, name_of
-from agentbus.content.car import frame, read_car, write_header
-from agentbus.content.cid import Cid
-from agentbus.content.saving import check_target, save_stream
+from agentbus.content._add import Addition, blocks, keep, name_of
+from agentbus.content._car import frame, read_car, write_header
+from agentbus.content._cid import Cid
+from agentbus.content._save import check_target, save_stream
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentInvalid
 from agentbus.observability._terminal import listed_name

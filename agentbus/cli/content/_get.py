@@ -9,16 +9,16 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from agentbus.content.cid import RAW, Cid, parse_path
-from agentbus.content.dag import read_node
-from agentbus.content.files import FileWalk
-from agentbus.content.folders import read_folder
-from agentbus.content.groups import Keys
-from agentbus.content.listing import KINDS, Entry
-from agentbus.content.saving import FOLDERS, TargetDiffers, check_target, kind_of, save
-from agentbus.content.sealed import SealedWalk
-from agentbus.content.service import Content
-from agentbus.content.settings import content_folder
+from agentbus.content._cid import RAW, Cid, parse_path
+from agentbus.content._dag import read_node
+from agentbus.content._encrypted_files import SealedWalk
+from agentbus.content._file_dag import FileWalk
+from agentbus.content._folder_dag import read_folder
+from agentbus.content._folder_listing import KINDS, Entry
+from agentbus.content._group_encryption import Keys
+from agentbus.content._save import FOLDERS, TargetDiffers, check_target, kind_of, save
+from agentbus.content._service import Content
+from agentbus.content._settings import content_folder
 from agentbus.errors import ContentFailed
 from agentbus.observability._terminal import listed_name, shell_word
 

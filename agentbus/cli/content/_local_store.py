@@ -10,11 +10,11 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from agentbus.content.adding import blocks
-from agentbus.content.cid import Cid, parse_path
-from agentbus.content.folders import read_folder
-from agentbus.content.saving import stoppable
-from agentbus.content.settings import content_folder, content_limit
+from agentbus.content._add import blocks
+from agentbus.content._cid import Cid, parse_path
+from agentbus.content._folder_dag import read_folder
+from agentbus.content._save import stoppable
+from agentbus.content._settings import content_folder, content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
 from agentbus.observability._terminal import shell_word
@@ -25,7 +25,7 @@ from ._progress import Progress
 
 if TYPE_CHECKING:
     from agentbus.agents._agent import Agent
-    from agentbus.content.service import Content
+    from agentbus.content._service import Content
 
 AT_ONCE = 1024
 """Blocks that are looked up together."""

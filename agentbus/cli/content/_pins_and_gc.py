@@ -6,10 +6,10 @@ import shutil
 from argparse import Namespace
 from contextlib import suppress
 
-from agentbus.content.adding import pin as keep
-from agentbus.content.cid import Cid
-from agentbus.content.replicas.shelf import COPIES
-from agentbus.content.service import Content
+from agentbus.content._add import pin as keep
+from agentbus.content._cid import Cid
+from agentbus.content._service import Content
+from agentbus.content.replicas._local_store import COPIES
 from agentbus.content.store import RECOVERED, BlockStore, Tree
 from agentbus.errors import ContentNotFound
 from agentbus.observability._terminal import listed_name

@@ -7,13 +7,13 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from agentbus.content.cid import Cid, parse_path
+from agentbus.content._attestation import attester_of
+from agentbus.content._cid import Cid, parse_path
 from agentbus.content.provenance._containment import Containment
-from agentbus.content.provenance.claims import Check, Claim, read_claim
-from agentbus.content.provenance.drawing import COLUMNS, records, rows
-from agentbus.content.provenance.envelope import decode_envelope, encode_envelope, signable
-from agentbus.content.provenance.lineage import Lineage, made_from, sources
-from agentbus.content.stating import attester_of
+from agentbus.content.provenance._dsse_envelope import decode_envelope, encode_envelope, signable
+from agentbus.content.provenance._lineage import Lineage, made_from, sources
+from agentbus.content.provenance._lineage_output import COLUMNS, records, rows
+from agentbus.content.provenance._signed_statements import Check, Claim, read_claim
 from agentbus.content.store import BlockStore
 from agentbus.errors import ConfigurationError, ContentInvalid, ContentNotFound
 

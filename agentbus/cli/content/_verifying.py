@@ -5,8 +5,8 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from agentbus.content.service import Content
-from agentbus.content.settings import content_folder
+from agentbus.content._service import Content
+from agentbus.content._settings import content_folder
 from agentbus.content.store import Tree
 from agentbus.errors import AgentBusError
 from agentbus.observability._terminal import listed_name

@@ -8,6 +8,6 @@ Needs the extra ``web``: ``pip install 'agentbus-network[web]'``.
 
 from __future__ import annotations
 
-from .server import Gateway, serve
+from ._server import Gateway, serve
 
 __all__ = ["Gateway", "serve"]

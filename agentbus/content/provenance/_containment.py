@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from ...errors import ContentInvalid
-from ..cid import RAW, Cid
-from ..dag import Kind, read_node
-from ..folders import FolderWalk
-from .claims import Claim
+from .._cid import RAW, Cid
+from .._dag import Kind, read_node
+from .._folder_dag import FolderWalk
+from ._signed_statements import Claim
 
 Get = Callable[[Cid], bytes | None]
 """Returns a block, or None if the store lacks it."""

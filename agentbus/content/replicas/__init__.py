@@ -4,6 +4,6 @@
 copies are in the own store, and `service` joins both to the bus.
 """
 
-from .service import Replicas
+from ._service import Replicas
 
 __all__ = ["Replicas"]

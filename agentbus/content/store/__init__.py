@@ -7,9 +7,9 @@ is in use, `_verification` and `_recovery` repair. `BlockStore` is all of it.
 
 from __future__ import annotations
 
+from ._block_store import BlockStore, Usage
 from ._removal import Removal
+from ._trees import RECOVERED, Tree
 from ._verification import Verification
-from .blocks import BlockStore, Usage
-from .trees import RECOVERED, Tree
 
 __all__ = ["RECOVERED", "BlockStore", "Removal", "Tree", "Usage", "Verification"]

@@ -16,9 +16,9 @@ from itertools import islice
 from typing import NamedTuple
 
 from ...errors import ContentInvalid
-from ..cid import MAX_BLOCK, read_number
-from ..dag import Link, decode_node
-from ..files import CHUNK
+from .._cid import MAX_BLOCK, read_number
+from .._dag import Link, decode_node
+from .._file_dag import CHUNK
 
 NODE = re.compile(rb"\x12(?:[\x80-\xff]?[\x00-\x7f])\x0a(?:\x24\x01[\x55\x70]|\x22)\x12\x20")
 """The start of a link."""

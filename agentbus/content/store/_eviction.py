@@ -8,14 +8,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...errors import ContentStoreFull
+from ._access_times import Reads
+from ._disk_reserve import Reserve
+from ._garbage_collection import Collection, reclaim, sweep
+from ._index import Index
 from ._leases import Leases
+from ._segments import Segments, failing
 from ._space import Disk, evictable_bytes
-from .collecting import Collection, reclaim, sweep
-from .index import Index
-from .reads import Reads
-from .reserve import Reserve
-from .segments import Segments, failing
-from .writing import Writer
+from ._writer import Writer
 
 
 class Evictor:

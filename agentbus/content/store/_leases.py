@@ -21,9 +21,9 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 from ...errors import ContentFailed
-from ..cid import Cid
+from .._cid import Cid
 from . import _host
-from .segments import Descriptor
+from ._segments import Descriptor
 
 OWNER, TREE, READ = "owner", "tree-", "read-"
 NOBODY = "nobody"

@@ -13,16 +13,16 @@ from contextlib import contextmanager, suppress
 from hashlib import sha256
 
 from ...errors import ContentInvalid
-from ..cid import DAG_PB, RAW, Cid, cid_of
-from ..dag import Link, decode_node, links
-from . import trees
+from .._cid import DAG_PB, RAW, Cid, cid_of
+from .._dag import Link, decode_node, links
+from . import _trees as trees
 from ._carving import Carver, Found
+from ._garbage_collection import sweep
+from ._index import BLOCK_ID, STALE, Index
 from ._removal import REMOVED
-from .batches import enter, is_garbage, record_lengths
-from .collecting import sweep
-from .index import BLOCK_ID, STALE, Index
-from .segments import Place, Segments
-from .trees import COMPLETE, DROPPED, HOLDERS, PARTIAL, RECOVERED, Tree
+from ._segments import Place, Segments
+from ._trees import COMPLETE, DROPPED, HOLDERS, PARTIAL, RECOVERED, Tree
+from ._write_batch import enter, is_garbage, record_lengths
 
 STAGING = f"SELECT id FROM trees WHERE root IS NULL AND realm = '{RECOVERED}' AND state = {COMPLETE}"
 EMPTY = cid_of(RAW, b"")

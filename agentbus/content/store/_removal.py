@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ...errors import ContentNotFound
-from ..cid import Cid
-from .index import STALE, Index
-from .trees import COLUMNS, COMPLETE, DROPPED, HOLDERS, PARTIAL, Tree, from_row
+from .._cid import Cid
+from ._index import STALE, Index
+from ._trees import COLUMNS, COMPLETE, DROPPED, HOLDERS, PARTIAL, Tree, from_row
 
 if TYPE_CHECKING:
     from sqlite3 import Connection

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ..cid import Cid
+from .._cid import Cid
 from ._host import free_space
+from ._index import STALE, Index
 from ._leases import Leased
-from .index import STALE, Index
-from .trees import COMPLETE, DROPPED, HOLDERS, PARTIAL
+from ._trees import COMPLETE, DROPPED, HOLDERS, PARTIAL
 
 if TYPE_CHECKING:
     from sqlite3 import Connection

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ..cid import Cid
+from .._cid import Cid
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
 
-    from .index import Index
+    from ._index import Index
 
 PAGE = 1000
 """Statements that one query lists."""

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
-from . import trees
+from . import _trees as trees
+from ._garbage_collection import forget
+from ._index import Index
 from ._recovery import Recovery, is_interrupted, unknown_bytes
-from .collecting import forget
-from .index import Index
-from .segments import Place, Segments, alone
-from .trees import Tree
+from ._segments import Place, Segments, alone
+from ._trees import Tree
 
 PAGE = 1024
 """Blocks that one query lists."""

@@ -1,6 +1,6 @@
 """Content on its way between nodes: who has it, which piece of it comes from whom, and how fast."""
 
-from .exchange import Exchange
-from .fetcher import Fetch
+from ._downloader import Fetch
+from ._service import Exchange
 
 __all__ = ["Exchange", "Fetch"]

@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from ...errors import ContentStoreFull
-from ..cid import RAW, Cid
-from ..dag import Link, links
+from .._cid import RAW, Cid
+from .._dag import Link, links
 from ..store import BlockStore
 
 AT_ONCE = 64

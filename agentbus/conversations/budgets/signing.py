@@ -18,7 +18,7 @@ import json
 from hmac import compare_digest
 from itertools import count
 
-from ...content.stating import attester_of
+from ...content._attestation import attester_of
 from ...errors import Unauthorized
 from ...messaging._budget_references import Payment
 from ...messaging._bus import Bus

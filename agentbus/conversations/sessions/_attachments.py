@@ -19,10 +19,10 @@ from dataclasses import replace
 
 from ..._validation import shown
 from ...agents._context import Context
-from ...content.adding import Addition, add, blocks
-from ...content.cid import Cid
-from ...content.settings import content_folder
-from ...content.station import Station, leave_store, may_read, open_store
+from ...content._add import Addition, add, blocks
+from ...content._backend import Station, leave_store, may_read, open_store
+from ...content._cid import Cid
+from ...content._settings import content_folder
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus

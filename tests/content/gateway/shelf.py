@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from agentbus.content.cid import RAW, Buffer, Cid, cid_of
-from agentbus.content.dag import Kind, Link, Node
-from agentbus.content.files import Write, write_node
-from agentbus.content.folders import build_folder
+from agentbus.content._cid import RAW, Buffer, Cid, cid_of
+from agentbus.content._dag import Kind, Link, Node
+from agentbus.content._file_dag import Write, write_node
+from agentbus.content._folder_dag import build_folder
 from agentbus.content.store import BlockStore, Tree
 
 Build = Callable[[Write], Link]

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from agentbus.content.gateway.answers import PIECE, answer
-from agentbus.content.gateway.asked import read_request
-from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content.gateway._path_resolution import PublicBlocks
+from agentbus.content.gateway._request import read_request
+from agentbus.content.gateway._response import PIECE, answer
 
 from .shelf import add, file, open_store
 

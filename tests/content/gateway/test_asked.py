@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.content.cid import RAW, cid_of
-from agentbus.content.gateway.asked import Asked, Declined, read_request
+from agentbus.content._cid import RAW, cid_of
+from agentbus.content.gateway._request import Asked, Declined, read_request
 
 ROOT = cid_of(RAW, b"hello")
 URL = f"/ipfs/{ROOT}"

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.cid import DAG_PB, Cid
-from agentbus.content.folders import build_folder
-from agentbus.content.gateway import blocks as blocks_module
-from agentbus.content.gateway.asked import Asked, Declined
-from agentbus.content.gateway.blocks import PublicBlocks, find, walk
+from agentbus.content._cid import DAG_PB, Cid
+from agentbus.content._folder_dag import build_folder
+from agentbus.content.gateway import _path_resolution as blocks_module
+from agentbus.content.gateway._path_resolution import PublicBlocks, find, walk
+from agentbus.content.gateway._request import Asked, Declined
 from agentbus.content.store import BlockStore
 from agentbus.errors import ContentInvalid
 

@@ -16,10 +16,10 @@ import uvloop
 from aiohttp import ClientPayloadError, ClientSession
 from multidict import CIMultiDictProxy
 
-from agentbus.content.car import read_car
-from agentbus.content.cid import Cid
-from agentbus.content.dag import Link
-from agentbus.content.files import FileBuilder, Write
+from agentbus.content._car import read_car
+from agentbus.content._cid import Cid
+from agentbus.content._dag import Link
+from agentbus.content._file_dag import FileBuilder, Write
 from agentbus.content.gateway import Gateway, serve
 from agentbus.content.store import BlockStore
 from agentbus.errors import ConfigurationError
@@ -267,6 +267,6 @@ async def test_serve_runs_until_it_is_cancelled(client: Client) -> None:
 
 def test_without_aiohttp_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "aiohttp", None)
-    monkeypatch.delitem(sys.modules, "agentbus.content.gateway.connections")
+    monkeypatch.delitem(sys.modules, "agentbus.content.gateway._connection_limit")
     with pytest.raises(ConfigurationError, match=r"pip install 'agentbus-network\[web\]'"):
-        import_module("agentbus.content.gateway.connections")
+        import_module("agentbus.content.gateway._connection_limit")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from io import BytesIO
 from pathlib import Path
 
-from agentbus.content.car import frame, read_car, write_header
-from agentbus.content.cid import BASE58, DAG_PB, Cid, CidV0, cid_of
-from agentbus.content.dag import Kind, Link, Node, encode_node
-from agentbus.content.gateway.answers import answer
-from agentbus.content.gateway.asked import read_request
-from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content._car import frame, read_car, write_header
+from agentbus.content._cid import BASE58, DAG_PB, Cid, CidV0, cid_of
+from agentbus.content._dag import Kind, Link, Node, encode_node
+from agentbus.content.gateway._path_resolution import PublicBlocks
+from agentbus.content.gateway._request import read_request
+from agentbus.content.gateway._response import answer
 from tests.cli.test_content import Shell
 
 from .shelf import add, open_store

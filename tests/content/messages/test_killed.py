@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on, rpc
-from agentbus.content.transfer import fetcher
+from agentbus.content.transfer import _downloader as fetcher
 from agentbus.errors import ContentNotFound, DeadlineExceeded
 from agentbus.messaging import _call_registry as calls
 from agentbus.messaging import _port as port

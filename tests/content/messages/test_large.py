@@ -10,9 +10,9 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 
 from agentbus import Agent, Context, HandlerFailed, Node, cooperative, lowest_bid, on, rpc
-from agentbus.content import carrying
-from agentbus.content.adding import Addition, add
-from agentbus.content.carrying import ContentCarrier
+from agentbus.content import _large_messages as carrying
+from agentbus.content._add import Addition, add
+from agentbus.content._large_messages import ContentCarrier
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
 from agentbus.messaging._large_send import MOST

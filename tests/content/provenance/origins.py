@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from agentbus.content.cid import RAW, Cid, cid_of
-from agentbus.content.provenance.claims import Claim, Proof
-from agentbus.content.provenance.statement import Origin
+from agentbus.content._cid import RAW, Cid, cid_of
+from agentbus.content.provenance._in_toto_statement import Origin
+from agentbus.content.provenance._signed_statements import Claim, Proof
 from agentbus.errors import NotYetTrusted, Unauthorized
 from agentbus.security.enrolling import signed_enrolment, verified_enrolment
 from agentbus.security.keys import KeyPair, Kind, verified

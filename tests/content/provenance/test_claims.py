@@ -12,8 +12,8 @@ from securesystemslib.dsse import Envelope
 from securesystemslib.exceptions import VerificationError
 from securesystemslib.signer import SSlibKey
 
-from agentbus.content.provenance.claims import Proof, read_claim, stated
-from agentbus.content.provenance.envelope import MAX_ENVELOPE, decode_envelope, signable
+from agentbus.content.provenance._dsse_envelope import MAX_ENVELOPE, decode_envelope, signable
+from agentbus.content.provenance._signed_statements import Proof, read_claim, stated
 from agentbus.errors import ContentInvalid
 from agentbus.security.keys import KeyPair
 

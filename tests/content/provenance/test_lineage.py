@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from agentbus.content.cid import Cid
-from agentbus.content.provenance.claims import Claim
-from agentbus.content.provenance.drawing import records, rows
-from agentbus.content.provenance.lineage import Lineage, made_from, sources
+from agentbus.content._cid import Cid
+from agentbus.content.provenance._lineage import Lineage, made_from, sources
+from agentbus.content.provenance._lineage_output import records, rows
+from agentbus.content.provenance._signed_statements import Claim
 
 from .origins import art, claim
 

@@ -14,16 +14,16 @@ from in_toto_attestation.predicates.provenance.v1.provenance_pb2 import Provenan
 from in_toto_attestation.v1.statement import Statement
 from in_toto_attestation.v1.statement_pb2 import Statement as StatementProto
 
-from agentbus.content.cid import DAG_PB, RAW, Cid
-from agentbus.content.provenance.claims import stated
-from agentbus.content.provenance.envelope import MAX_ENVELOPE
-from agentbus.content.provenance.statement import (
+from agentbus.content._cid import DAG_PB, RAW, Cid
+from agentbus.content.provenance._dsse_envelope import MAX_ENVELOPE
+from agentbus.content.provenance._in_toto_statement import (
     MAX_INPUTS,
     MAX_PROGRAM,
     Origin,
     decode_statement,
     encode_statement,
 )
+from agentbus.content.provenance._signed_statements import stated
 from agentbus.errors import ContentInvalid
 from agentbus.security.keys import KeyPair
 

@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
-from agentbus.content.cid import RAW, cid_of
-from agentbus.content.replicas.holdings import Holdings
-from agentbus.content.replicas.machine import Copies
-from agentbus.content.replicas.model import Adopt, Ask, Effect, Item, Kept, Lacking, Release, Want
+from agentbus.content._cid import RAW, cid_of
+from agentbus.content.replicas._local_inventory import Holdings
+from agentbus.content.replicas._machine import Copies
+from agentbus.content.replicas._model import Adopt, Ask, Effect, Item, Kept, Lacking, Release, Want
 
 DELAY_S = 0.01
 LOOK_S = 5.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.content.replicas.codec import (
+from agentbus.content.replicas._codec import (
     decode_ask,
     decode_report,
     decode_want,
@@ -12,7 +12,7 @@ from agentbus.content.replicas.codec import (
     encode_report,
     encode_want,
 )
-from agentbus.content.replicas.model import PARTS, Ask, Kept, Report, Want
+from agentbus.content.replicas._model import PARTS, Ask, Kept, Report, Want
 from agentbus.errors import SchemaMismatch
 from agentbus.wire.v1.content_pb2 import CopiesQuery, CopiesReport, CopiesRequest, WantedCopy
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from agentbus import Node
-from agentbus.content.cid import RAW, Cid, cid_of
+from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.store import BlockStore
 from agentbus.errors import ContentNotFound, DeadlineExceeded
 from agentbus.membership import Membership, local

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from agentbus import Node
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.membership import Membership, local
 from tests.nats_server import NatsServer
 from tests.security.realms.conftest import world, worlds

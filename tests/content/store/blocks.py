@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from random import Random
 
-from agentbus.content.cid import RAW, Cid, cid_of
+from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.store import BlockStore, Tree
 
 REALM = "hall"

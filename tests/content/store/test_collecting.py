@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.cid import Cid
+from agentbus.content._cid import Cid
 from agentbus.content.store import BlockStore, Tree
 from agentbus.errors import ContentStoreFull
 

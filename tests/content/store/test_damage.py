@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.store import BlockStore, segments
+from agentbus.content.store import BlockStore
+from agentbus.content.store import _segments as segments
 
 from .blocks import LIMIT, REALM, add, block, damage, whole
 

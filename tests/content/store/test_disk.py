@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.content.store import BlockStore, Tree, blocks, segments
-from agentbus.content.store.index import Index
-from agentbus.content.store.reserve import SIZE, Reserve
+from agentbus.content.store import BlockStore, Tree
+from agentbus.content.store import _block_store as blocks
+from agentbus.content.store import _segments as segments
+from agentbus.content.store._disk_reserve import SIZE, Reserve
+from agentbus.content.store._index import Index
 from agentbus.errors import ContentFailed, ContentStoreFull
 
 from .blocks import LIMIT, add, block, stored, whole

@@ -10,8 +10,8 @@ from random import Random
 import pytest
 
 from agentbus import Node
-from agentbus.content.adding import Addition, add, blocks
-from agentbus.content.gateway.blocks import PublicBlocks
+from agentbus.content._add import Addition, add, blocks
+from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import RECOVERED, BlockStore, Tree, _recovery
 
 from .blocks import REALM, stored

@@ -10,8 +10,9 @@ from threading import Barrier, Thread
 
 import pytest
 
-from agentbus.content.adding import pin
-from agentbus.content.store import BlockStore, Tree, segments
+from agentbus.content._add import pin
+from agentbus.content.store import BlockStore, Tree
+from agentbus.content.store import _segments as segments
 from agentbus.errors import ContentFailed
 
 from .blocks import LIMIT, REALM, add, block, stored, whole

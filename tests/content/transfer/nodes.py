@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from agentbus._subjects import Subjects
-from agentbus.content.cid import Cid
-from agentbus.content.files import FileBuilder
+from agentbus.content._cid import Cid
+from agentbus.content._file_dag import FileBuilder
 from agentbus.content.store import BlockStore, Tree
 from agentbus.content.transfer import Exchange
-from agentbus.content.transfer.codec import read_subject
+from agentbus.content.transfer._codec import read_subject
 from agentbus.errors import AgentBusError
 from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from agentbus.content.cid import RAW, cid_of
+from agentbus.content._cid import RAW, cid_of
 from agentbus.content.store import Tree
 from agentbus.errors import Closed, ContentNotFound
 from tests.nats_server import NatsServer

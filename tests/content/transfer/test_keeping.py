@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from agentbus.content.cid import RAW, cid_of
+from agentbus.content._cid import RAW, cid_of
 from agentbus.content.store import BlockStore, Tree
-from agentbus.content.transfer.keeping import SAVE_S, Keeper
-from agentbus.content.transfer.model import Block
+from agentbus.content.transfer._block_writer import SAVE_S, Keeper
+from agentbus.content.transfer._model import Block
 
 NAME = "fetch"
 

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from agentbus.content.cid import RAW, Cid, cid_of
-from agentbus.content.transfer.machine import Download
-from agentbus.content.transfer.model import UNIT, Ask, Block, Piece
-from agentbus.content.transfer.overdue import LOST_S, ONLY_S, PROBE_S, SLOW_S
-from agentbus.content.transfer.pace import AHEAD_S, FIRST, MOST, PIECES, Pace
+from agentbus.content._cid import RAW, Cid, cid_of
+from agentbus.content.transfer._congestion_window import AHEAD_S, FIRST, MOST, PIECES, Pace
+from agentbus.content.transfer._machine import Download
+from agentbus.content.transfer._model import UNIT, Ask, Block, Piece
+from agentbus.content.transfer._retransmission import LOST_S, ONLY_S, PROBE_S, SLOW_S
 
 LARGEST = 256 * 1024
 PART = FIRST // PIECES

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.content.adding import blocks
-from agentbus.content.cid import Cid
+from agentbus.content._add import blocks
+from agentbus.content._cid import Cid
 from agentbus.errors import ContentNotFound
 from tests.content.store.blocks import damage
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from agentbus import Agent, Node, rpc
-from agentbus.content.adding import Addition
+from agentbus.content._add import Addition
 from agentbus.content.store import Tree
 from agentbus.conversations import Ask, Attachment, Model, Part, delete_session
 from agentbus.conversations.sessions import list_sessions, read_session

@@ -1,0 +1,289 @@
+"""Adds data to the store: all of it, or nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import AsyncIterable, Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import IO, Self
+
+from ..errors import ConfigurationError, ContentFailed, ContentNotFound
+from ._cid import RAW, Buffer, Cid
+from ._dag import Link, links
+from ._dedicated_thread import in_own_thread
+from ._encrypted_files import KEY_BYTES, SealedBuilder, Sealer
+from ._file_dag import FileBuilder
+from ._file_hashing import add_folder, add_path, check_unchanged, file_status
+from ._group_encryption import Hosted, sealer_for
+from ._links import Selection
+from ._settings import REPLICATED
+from .store import BlockStore, Tree
+
+PART = 4 << 20
+"""Bytes that are read from a stream at a time."""
+Progress = Callable[[int, int], None]
+"""Told the bytes that are done, and all of them; 0 if that is unknown."""
+
+
+def name_of(path: Path) -> str:
+    """The name of a file or folder, as a store keeps it: Unicode text, also for ``.`` and ``..``."""
+    return os.fsencode(path.name if path.name not in {"", ".."} else path.resolve().name).decode(errors="replace")
+
+
+class Addition:
+    """One addition to a store, for a ``with`` block. It is dropped unless `finish` was called.
+
+    Args:
+        store: where to.
+        terms: what is kept beside the blocks.
+        state: makes the statement of its origin, of its root; None: there is none.
+        hosted: who may belong to the group of the terms, for which files are then encrypted; None: they are added as
+            they are.
+
+    Raises:
+        ConfigurationError, Unauthorized: nobody here belongs to it, see `sealer_for`.
+    """
+
+    def __init__(
+        self,
+        store: BlockStore,
+        terms: Tree,
+        hosted: Hosted | None = None,
+        state: Callable[[Cid], bytes] | None = None,
+    ) -> None:
+        self.store = store
+        self.terms = terms
+        self._stopped = threading.Event()
+        self._tree = store.begin(terms)
+        self._finished = False
+        self._state = state
+        self._sealer: Sealer | None = None
+        if terms.group and hosted is not None:
+            try:
+                self._sealer = sealer_for(terms.group, hosted, os.urandom(KEY_BYTES), self.write)
+            except BaseException:
+                store.drop(self._tree)
+                raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+        if not self._finished:
+            self.store.drop(self._tree)
+
+    def stop(self) -> None:
+        """Lets the next `write` fail: nobody waits for the result."""
+        self._stopped.set()
+
+    def write(self, cid: Cid, data: Buffer) -> None:
+        """Takes a block."""
+        if self._stopped.is_set():
+            raise ContentFailed("the addition was cancelled: nothing was kept of it")
+        self.store.write(self._tree, cid, data)
+
+    def keep(self, cid: Cid) -> bool:
+        """Takes a block that the store has. Returns False if it has not."""
+        return self.store.keep(self._tree, [cid])[0]
+
+    def builder(self) -> FileBuilder | SealedBuilder:
+        """Makes the blocks of a file."""
+        return FileBuilder(self.write) if self._sealer is None else self._sealer.builder()
+
+    def path(
+        self, path: Path, *, hidden: bool, progress: Callable[[int], None], selection: Selection | None = None
+    ) -> Link:
+        """Makes the blocks of a file or folder. See `add_path`."""
+        if self._sealer is None:
+            return add_path(path, self.write, hidden=hidden, progress=progress, selection=selection)
+        if not path.is_dir():
+            return self._sealed_file(path, progress)
+        return add_folder(path, self.write, hidden, lambda file: self._sealed_file(file, progress), selection)
+
+    def _sealed_file(self, path: Path, progress: Callable[[int], None]) -> Link:
+        builder, found = self.builder(), file_status(path)
+        with path.open("rb", buffering=0) as file:
+            while builder.size <= found.st_size and (data := file.read(PART)):  # something may write to it for ever
+                builder.add(data)
+                progress(len(data))
+        check_unchanged(path, found, builder.size)
+        return builder.finish()
+
+    def finish(self, root: Link) -> Cid:
+        """All blocks were written. Returns when they are on the disk."""
+        origin = self._state(root.cid) if self._state is not None else b""
+        self.store.finish(self._tree, root.cid, root.size, origin=origin)
+        self._finished = True
+        if self.terms.replicas > 1 and not (marker := self.store.folder / REPLICATED).exists():
+            marker.touch()
+        return root.cid
+
+
+def blocks(root: Cid, get: Callable[[Cid], Buffer], *, versions: bool = False) -> Iterator[Cid]:
+    """The addresses of all blocks of some content, each once, parents before children. `get` is only asked for blocks
+    with links. With `versions`, a block that is linked in both CID versions comes once for each version."""
+    seen: set[Cid | bytes] = set()
+    left = [root]
+    while left:
+        cid = left.pop()
+        if (key := cid.as_written() if versions else cid) not in seen:
+            seen.add(key)
+            yield cid
+            if cid.codec != RAW:
+                left += [link.cid for link in reversed(links(cid, get(cid)))]
+
+
+def keep(store: BlockStore, terms: Tree, has: Callable[[Cid], bool] = lambda _: True) -> None:
+    """Adds content whose blocks the store has already.
+
+    Args:
+        terms: with its root.
+        has: whether a block of the store may be used for it.
+
+    Raises:
+        ContentNotFound: a block is missing.
+    """
+    assert terms.root is not None
+    root, size = terms.root, 0
+
+    def get(cid: Cid) -> bytes:
+        block = store.get(cid) if has(cid) else None
+        if block is None:
+            raise ContentNotFound(f"{root} is not whole, block {cid} is missing: get all of it again")
+        return block
+
+    with Addition(store, terms) as addition:
+        for cid in blocks(root, get):
+            place = store.span(cid) if has(cid) and addition.keep(cid) else None
+            size += place[2] if place else len(get(cid))
+        addition.finish(Link("", size, root))
+
+
+def pin(store: BlockStore, root: Cid, realm: str) -> None:
+    """Keeps content that is in the store, by itself or as a part of other content. Raises `ContentNotFound`."""
+    if store.pin(root, realm):
+        return
+    trees = [tree for tree in store.readable(root, realm) if tree.complete]
+    if not trees:
+        raise ContentNotFound(f"{root} was removed from the store meanwhile: try again")
+    for tree in trees:  # each has its own readers
+        keep(store, replace(tree, id=0, root=root, pinned=True, name="", origin=b"", expires_us=0))
+
+
+def add(
+    addition: Addition,
+    source: Path | Buffer | IO[bytes],
+    progress: Progress,
+    *,
+    hidden: bool = False,
+    selection: Selection | None = None,
+) -> Cid:
+    """Adds a file, a folder, bytes or an open file.
+
+    Args:
+        hidden: with the files of a folder whose names begin with a dot.
+        selection: which entries of a folder are added. It takes the place of `hidden`.
+
+    Raises:
+        ContentStoreFull, ContentInvalid, ContentFailed, OSError: see `Content.put`.
+    """
+    with addition:
+        add_files = partial(addition.path, hidden=hidden, selection=selection)
+        return addition.finish(
+            _read(source, progress, addition.builder, lambda path, read: add_files(path, progress=read))
+        )
+
+
+def address(source: Path | Buffer | IO[bytes], selection: Selection, progress: Progress) -> Cid:
+    """The address that `add` would return. Nothing is stored."""
+    return _read(
+        source, progress, FileBuilder, lambda path, read: add_path(path, progress=read, selection=selection)
+    ).cid
+
+
+async def address_of(
+    source: Path | Buffer | AsyncIterable[bytes] | IO[bytes],
+    selection: Selection,
+    progress: Progress,
+    *,
+    group: str | None = None,
+) -> Cid:
+    """Runs `address` in a thread, for any source of `Content.put`. Raises `ConfigurationError` for a `group`."""
+    if group:
+        raise ConfigurationError(
+            "only_hash cannot be combined with group, because each encryption has a new address. Leave one out"
+        )
+    if isinstance(source, AsyncIterable):
+        builder = FileBuilder()
+        await _read_stream(source, builder, progress)
+        return (await asyncio.to_thread(builder.finish)).cid
+    cancelled = threading.Event()
+
+    def report(done: int, total: int) -> None:
+        if cancelled.is_set():
+            raise ContentFailed("hashing was cancelled")
+        progress(done, total)
+
+    work = partial(address, source, selection, report)
+    try:
+        if isinstance(source, (Path, Buffer)):
+            return await asyncio.to_thread(work)
+        return await in_own_thread(work, "agentbus: hash a stream")
+    finally:
+        cancelled.set()
+
+
+def _read(
+    source: Path | Buffer | IO[bytes],
+    progress: Progress,
+    new_builder: Callable[[], FileBuilder | SealedBuilder],
+    add_files: Callable[[Path, Callable[[int], None]], Link],
+) -> Link:
+    done = total = 0
+
+    def read(size: int) -> None:
+        nonlocal done
+        done += size
+        progress(done, total)
+
+    if isinstance(source, Path):
+        total = source.stat().st_size if source.is_file() else 0
+        return add_files(source, read)
+    builder = new_builder()
+    if isinstance(source, Buffer):
+        view = memoryview(source).cast("B")
+        total = len(view)
+        for at in range(0, total, PART):
+            builder.add(view[at : at + PART])
+            read(min(PART, total - at))
+        return builder.finish()
+    while data := source.read(PART):
+        builder.add(data)
+        read(len(data))
+    return builder.finish()
+
+
+async def _read_stream(source: AsyncIterable[bytes], builder: FileBuilder | SealedBuilder, progress: Progress) -> None:
+    waiting = bytearray()
+    async for data in source:
+        waiting += data
+        if len(waiting) >= PART:
+            part, waiting = waiting, bytearray()
+            await asyncio.to_thread(builder.add, part)
+            progress(builder.size, 0)
+    await asyncio.to_thread(builder.add, waiting)
+
+
+async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress: Progress) -> Cid:
+    """Adds what comes. Raises as `add`, and what the stream raises."""
+    builder = addition.builder()
+    try:
+        await _read_stream(source, builder, progress)
+        return await asyncio.to_thread(lambda: addition.finish(builder.finish()))
+    finally:
+        await asyncio.shield(asyncio.to_thread(addition.__exit__, None, None, None))

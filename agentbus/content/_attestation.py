@@ -1,0 +1,105 @@
+"""States the origin of what an agent adds, signed by its node where that has an identity."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
+from pathlib import PurePath
+from typing import Protocol, runtime_checkable
+
+from ..errors import ContentFailed
+from ._cid import RAW, Cid, parse_path
+from ._dag import Kind, read_node
+from ._file_dag import FileWalk
+from ._group_encryption import lock_of
+from .provenance._in_toto_statement import Origin
+from .provenance._signed_statements import Signer, stated
+
+
+class Attester(Signer, Protocol):
+    """A node's identity: signs statements, and verifies those of others."""
+
+    @property
+    def enrolment(self) -> bytes:
+        """Shows others whose the key is."""
+        ...
+
+    def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
+        """See `provenance.claims.Check`."""
+        ...
+
+
+@runtime_checkable
+class Attesting(Protocol):
+    """A guard of frames that can sign statements, too."""
+
+    @property
+    def attester(self) -> Attester: ...
+
+
+def attester_of(guard: object) -> Attester | None:
+    """The identity of the node that has this guard; None if it has none."""
+    return guard.attester if isinstance(guard, Attesting) else None
+
+
+def origin_of(
+    root: Cid,
+    made_from: Sequence[Cid],
+    *,
+    agent: str = "",
+    node: str,
+    realm: str,
+    made_us: int,
+    attester: Attester | None,
+    get: Callable[[Cid], bytes | None] | None = None,
+    folders: Sequence[Cid] = (),
+) -> bytes:
+    """The statement that goes with content: who has added it, when, with which program, and from what.
+
+    Args:
+        made_from: its inputs.
+        agent: who has added it; empty: the node itself.
+        attester: the node's identity; None: it has none, and the statement is not signed.
+        get: reads the blocks of the content, so that the statement of a file contains its SHA-256.
+        folders: the result of `folders_of`.
+
+    Raises:
+        ContentInvalid: these are too many.
+    """
+    origin = Origin(
+        cid=root,
+        made_from=tuple(dict.fromkeys(made_from)),
+        sha256="" if get is None else _file_hash(root, get),
+        folders=tuple(folders),
+        program=PurePath(sys.argv[0]).name,
+        agent=agent,
+        node=node,
+        realm=realm,
+        made_us=made_us,
+        enrolment=attester.enrolment if attester is not None else b"",
+    )
+    return stated(origin, attester)
+
+
+def folders_of(made_from: str | Iterable[str]) -> tuple[Cid, ...]:
+    """The folders of the inputs that are named by a path, such as ``FOLDER/train.csv``."""
+    paths = map(parse_path, (made_from,) if isinstance(made_from, str) else made_from)
+    return tuple(dict.fromkeys(folder for folder, names in paths if names))
+
+
+def _file_hash(root: Cid, get: Callable[[Cid], bytes | None]) -> str:
+    """The SHA-256 of a file of several blocks. Empty for a folder, and for an encrypted file, whose hash would let
+    anybody confirm a guess of its content."""
+
+    def block(cid: Cid) -> bytes:
+        if (data := get(cid)) is None:
+            raise ContentFailed(f"block {cid} was removed or damaged while {root} was added. Add the content again")
+        return data
+
+    if root.codec == RAW or (node := read_node(root, block(root))).kind != Kind.FILE or lock_of(node) is not None:
+        return ""
+    walk, digest = FileWalk(root), sha256()
+    while (wanted := walk.wanted) is not None:
+        digest.update(walk.take(block(wanted)))
+    return digest.hexdigest()

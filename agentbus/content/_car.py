@@ -1,0 +1,164 @@
+"""CAR files: blocks with their addresses in one stream, as IPFS programs exchange them.
+
+Version 1 is written. Version 2, which wraps a version 1 and an index, is read, too; the index is not used.
+
+Reference: https://ipld.io/specs/transport/car/
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from ..errors import ContentInvalid
+from ._cid import MAX_BLOCK, Buffer, Cid, read_number, verify, write_number
+
+if TYPE_CHECKING:
+    from typing import Protocol
+
+    class Readable(Protocol):
+        """Bytes one after another: a file, a pipe, the body of an answer."""
+
+        def read(self, size: int, /) -> bytes: ...
+
+
+MAX_HEADER = 1 << 20
+"""Bytes: room for 25,000 roots."""
+MAX_ADDRESS = 128
+"""Bytes that may stand before a block, within its frame."""
+VERSION_2 = b"\xa1\x67version\x02"
+"""All of the first header of a CAR file of version 2."""
+CUT = "the CAR file is cut short: get all of it again. The blocks before are sound"
+
+
+def write_header(roots: Sequence[Cid]) -> bytes:
+    """What a CAR file begins with."""
+    addresses = [root.as_written() for root in roots]
+    links = b"".join([b"\xd8\x2a%b\x00%b" % (_cbor_head(2, 1 + len(address)), address) for address in addresses])
+    header = b"\xa2\x65roots%b%b\x67version\x01" % (_cbor_head(4, len(roots)), links)
+    return write_number(len(header)) + header
+
+
+def frame(cid: Cid, data: Buffer) -> bytes:
+    """A block as it stands in a CAR file, under its address in the version in which that was read."""
+    address = cid.as_written()
+    return b"%b%b%b" % (write_number(len(address) + len(data)), address, data)
+
+
+def read_car(stream: Readable) -> tuple[tuple[Cid, ...], Iterator[tuple[Cid, bytes]]]:
+    """The roots of a CAR file, and its blocks, each checked against its address. One block is in memory at a time.
+
+    Raises:
+        ContentInvalid: it is no CAR file, is cut short, or declares more than a block may have. The blocks raise it
+            when they come to what is wrong.
+    """
+    source = _Source(stream)
+    header = source.section(MAX_HEADER)
+    if header == VERSION_2:
+        sizes = source.exactly(40)  # 16 bytes of flags; where the inner file begins and its length; where the index is
+        begin, length = (int.from_bytes(sizes[at : at + 8], "little") for at in (16, 24))
+        source.skip(begin - 51)
+        source.left = length
+        header = source.section(MAX_HEADER)
+    if not header:
+        raise ContentInvalid("an empty file, not a CAR file: export the content again")
+    return _roots(header), _blocks(source)
+
+
+class _Source:
+    def __init__(self, stream: Readable) -> None:
+        self._stream = stream
+        self.left = 1 << 63
+        """Bytes until the end of what is to be read."""
+
+    def exactly(self, size: int) -> bytes:
+        parts: list[bytes] = []
+        if size > self.left:
+            raise ContentInvalid(CUT)
+        self.left -= size
+        while size:
+            part = self._stream.read(size)  # a pipe gives what it has
+            if not part:
+                raise ContentInvalid(CUT)
+            parts.append(part)
+            size -= len(part)
+        return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def skip(self, size: int) -> None:
+        if not 0 <= size <= MAX_HEADER:
+            raise ContentInvalid(f"a CAR file that begins after {size:,} bytes of nothing: export it again")
+        self.exactly(size)
+
+    def section(self, most: int) -> bytes:
+        """The next bytes that stand behind their length; none at the end."""
+        first = self._stream.read(1) if self.left else b""
+        if not first:
+            return b""
+        self.left -= 1
+        number = first
+        while number[-1] > 127 and len(number) < 10:
+            number += self.exactly(1)
+        size, _ = read_number(number, 0)
+        if not 0 < size <= most:
+            raise ContentInvalid(f"no CAR file, or a damaged one: a part of {size:,} bytes, of at most {most:,}")
+        return self.exactly(size)
+
+
+def _blocks(source: _Source) -> Iterator[tuple[Cid, bytes]]:
+    while section := source.section(MAX_BLOCK + MAX_ADDRESS):
+        cid, end = Cid.read(section)
+        data = section[end:]
+        verify(cid, data)
+        yield cid, data
+
+
+def _roots(header: bytes) -> tuple[Cid, ...]:
+    """Reads ``{"roots": [...], "version": 1}`` in CBOR."""
+    try:
+        return _read_roots(header)
+    except (IndexError, ValueError):
+        raise ContentInvalid("no CAR file: it does not begin with the header of one. Export it again") from None
+
+
+def _read_roots(header: bytes) -> tuple[Cid, ...]:
+    roots: list[Cid] = []
+    version = 0
+    fields, at = _cbor(header, 0, 5)
+    for _ in range(fields):
+        length, at = _cbor(header, at, 3)
+        key, at = header[at : at + length], at + length
+        if key == b"version":
+            version, at = _cbor(header, at, 0)
+        elif key == b"roots":
+            count, at = _cbor(header, at, 4)
+            for _ in range(count):
+                tag, at = _cbor(header, at, 6)
+                length, at = _cbor(header, at, 2)
+                if tag != 42:
+                    raise ValueError(tag)
+                roots.append(Cid.read(header[at + 1 : at + length])[0])  # behind a byte 0
+                at += length
+        else:
+            raise ValueError(key)
+    if version != 1 or at != len(header):
+        raise ValueError(version)
+    return tuple(roots)
+
+
+def _cbor(data: bytes, at: int, kind: int) -> tuple[int, int]:
+    """The number at the head of a value of CBOR, such as its length, and where it ends."""
+    value = data[at] & 31
+    if data[at] >> 5 != kind or value > 27:
+        raise ValueError(data[at])
+    size = 1 << (value - 24) if value >= 24 else 0
+    end = at + 1 + size
+    if end > len(data):
+        raise ValueError(end)
+    return int.from_bytes(data[at + 1 : end], "big") if size else value, end
+
+
+def _cbor_head(kind: int, value: int) -> bytes:
+    if value < 24:
+        return bytes((kind << 5 | value,))
+    size = next(size for size in (0, 1, 2, 3) if value < 1 << (8 << size))
+    return bytes((kind << 5 | 24 + size,)) + value.to_bytes(1 << size, "big")

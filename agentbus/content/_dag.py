@@ -1,0 +1,216 @@
+"""Nodes of a DAG of content: what IPFS calls dag-pb, with UnixFS data in it.
+
+A file of one piece is that piece. A larger file, a folder and a symbolic link are nodes: links to other blocks, and a
+few fields that say what the node is. The bytes of a node are its address, so `encode_node` writes them in one way only:
+links first, sorted by name.
+
+References: https://ipld.io/specs/codecs/dag-pb/spec/, https://specs.ipfs.tech/unixfs/
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import NamedTuple
+
+from ..errors import ContentInvalid
+from ._cid import DAG_PB, MAX_BLOCK, RAW, SHA2_256, Buffer, Cid, read_number, write_number
+
+
+class Link(NamedTuple):
+    """A named reference to what lies below another block."""
+
+    name: str
+    """In a folder, the name of the entry; else ``""``."""
+    size: int
+    """Bytes of all blocks below, nodes included: what IPFS calls Tsize. A claim of whoever made the node."""
+    cid: Cid
+
+
+class Kind(IntEnum):
+    """What a node is."""
+
+    RAW = 0
+    """A piece of a file, in DAGs of older programs."""
+    FOLDER = 1
+    FILE = 2
+    METADATA = 3
+    SYMLINK = 4
+    """`Node.data` is its target."""
+    SHARD = 5
+    """A part of a large folder (see `folders`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A node, as its block says. Whether its links keep what it promises shows when they are followed."""
+
+    kind: Kind
+    links: tuple[Link, ...] = ()
+    data: bytes = b""
+    """Of a file: what stands before the pieces that its links name."""
+    size: int = 0
+    """Bytes of the file, its pieces included; 0 unless it is a file."""
+    sizes: tuple[int, ...] = ()
+    """Bytes of the file below each link."""
+    hash_type: int = 0
+    fanout: int = 0
+    """Places in a shard."""
+
+
+def encode_node(node: Node) -> bytes:
+    """The node's block.
+
+    Raises:
+        ContentInvalid: a name is no Unicode text.
+    """
+    fields = bytearray((8, node.kind))
+    if node.data:
+        fields += b"\x12%b%b" % (write_number(len(node.data)), node.data)
+    if node.kind in {Kind.FILE, Kind.RAW}:
+        fields += b"\x18" + write_number(node.size)
+    for size in node.sizes:
+        fields += b"\x20" + write_number(size)
+    if node.kind == Kind.SHARD:
+        fields += b"\x28%b\x30%b" % (write_number(node.hash_type), write_number(node.fanout))
+    named = sorted(((name_bytes(link.name), link) for link in node.links), key=lambda pair: pair[0])
+    links = b"".join([encode_link(name, link) for name, link in named])
+    return b"%b\x0a%b%b" % (links, write_number(len(fields)), fields)
+
+
+def encode_link(name: bytes, link: Link) -> bytes:
+    """A link's part of its node's block."""
+    fields = b"\x0a\x24%b\x12%b%b\x18%b" % (link.cid.to_bytes(), write_number(len(name)), name, write_number(link.size))
+    return b"\x12%b%b" % (write_number(len(fields)), fields)
+
+
+def name_bytes(name: str) -> bytes:
+    """UTF-8. Raises `ContentInvalid` for a name that is no Unicode text, as Linux allows."""
+    try:
+        return name.encode()
+    except UnicodeEncodeError:
+        raise ContentInvalid(f"the name {name!a} is no Unicode text: rename it, then add it again") from None
+
+
+def decode_node(data: Buffer) -> Node:
+    """Reads a node's block.
+
+    Raises:
+        ContentInvalid: it is no node of a file, folder or symbolic link, or larger than a block may be.
+    """
+    if len(data) > MAX_BLOCK:
+        raise ContentInvalid(f"a block of {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
+    links: list[Link] = []
+    content: bytes | None = None
+    for field, value in _fields(data):
+        if field == 2 and isinstance(value, bytes):
+            links.append(_link(value))
+        elif field == 1 and isinstance(value, bytes) and content is None:
+            content = value
+        else:
+            raise _damaged(f"field {field}")
+    if content is None:
+        raise _damaged("no word on what it is")
+    return _unixfs(content, tuple(links))
+
+
+def read_node(cid: Cid, data: Buffer) -> Node:
+    """What a block is: a node, or a raw piece of a file, whose bytes are not copied into `Node.data`.
+
+    Raises:
+        ContentInvalid: see `decode_node`.
+    """
+    return Node(Kind.RAW, size=len(data)) if cid.codec == RAW else decode_node(data)
+
+
+def links(cid: Cid, data: Buffer) -> tuple[Link, ...]:
+    """The blocks right below this one; none below a raw piece of a file. Raises `ContentInvalid`."""
+    return () if cid.codec == RAW else decode_node(data).links
+
+
+def _link(data: bytes) -> Link:
+    if data[:3] == b"\x0a\x24\x01" and data[4:6] == SHA2_256 and data[38:39] == b"\x12" and len(data) > 40:
+        name_end = 40 + data[39]  # nearly all links are written so, and read in a third of the time
+        if data[39] < 128 and data[name_end : name_end + 1] == b"\x18" and data[3] in {RAW, DAG_PB}:
+            size, end = read_number(data, name_end + 1)
+            if end == len(data):
+                return Link(_text(data[40:name_end]), size, Cid(data[3], data[6:38]))
+    name, size, cid = "", 0, None
+    for field, value in _fields(data):
+        if field == 1 and isinstance(value, bytes):
+            cid, end = Cid.read(value)
+            if end != len(value):
+                raise _damaged("an address with more behind it")
+        elif field == 2 and isinstance(value, bytes):
+            name = _text(value)
+        elif field == 3 and isinstance(value, int):
+            size = value
+        else:
+            raise _damaged(f"field {field} of a link")
+    if cid is None:
+        raise _damaged("a link without an address")
+    return Link(name, size, cid)
+
+
+def _text(data: bytes) -> str:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        raise _damaged("a name that is no Unicode text") from None
+
+
+def _unixfs(content: bytes, links: tuple[Link, ...]) -> Node:
+    numbers: dict[int, int] = {}
+    sizes: list[int] = []
+    data = b""
+    for field, value in _fields(content):
+        if isinstance(value, bytes):
+            if field == 2:
+                data = value
+            elif field == 4:  # packed, as some programs write it
+                sizes.extend(_numbers(value, len(links)))
+        elif field == 4:
+            sizes.append(value)
+        else:
+            numbers[field] = value  # of those unknown, the mode of a file is one, each is kept once
+        if len(sizes) > len(links) or len(numbers) > 16:
+            raise _damaged("more sizes than links")
+    kind = numbers.get(1, -1)
+    if kind not in Kind.__members__.values():
+        raise _damaged(f"kind {kind}")
+    is_file = kind in {Kind.FILE, Kind.RAW}
+    if is_file and (len(sizes) != len(links) or numbers.get(3, len(data) + sum(sizes)) != len(data) + sum(sizes)):
+        raise _damaged("a file whose size is not that of its pieces")
+    size = len(data) + sum(sizes) if is_file else 0
+    return Node(Kind(kind), links, data, size, tuple(sizes), numbers.get(5, 0), numbers.get(6, 0))
+
+
+def _fields(data: Buffer) -> Iterator[tuple[int, int | bytes]]:
+    """The fields of a protobuf message: their numbers, and a number or bytes for each."""
+    at = 0
+    while at < len(data):
+        tag, at = read_number(data, at)
+        value, at = read_number(data, at)
+        if tag & 7 == 0:
+            yield tag >> 3, value
+        elif tag & 7 == 2:
+            if value > len(data) - at:
+                raise _damaged("a field longer than the block")
+            yield tag >> 3, bytes(data[at : at + value])
+            at += value
+        else:
+            raise _damaged(f"a field of type {tag & 7}")
+
+
+def _numbers(data: bytes, limit: int) -> Sequence[int]:
+    found: list[int] = []
+    at = 0
+    while at < len(data) and len(found) <= limit:
+        value, at = read_number(data, at)
+        found.append(value)
+    return found
+
+
+def _damaged(what: str) -> ContentInvalid:
+    return ContentInvalid(f"no node of a file or folder ({what}): the block is damaged. Get it from elsewhere")

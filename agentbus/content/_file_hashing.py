@@ -1,0 +1,138 @@
+"""The blocks and addresses of files and folders on the disk.
+
+Threads hash the pieces of a large file, because `hashlib` lets other threads run meanwhile. Each reads into one buffer
+of its own, so the memory does not depend on the size of the file.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from stat import S_ISREG
+from typing import TYPE_CHECKING
+
+from ..errors import ContentFailed, ContentInvalid
+from ._cid import RAW, Cid, cid_of
+from ._file_dag import CHUNK, FileBuilder, Write, ignore
+from ._folder_scan import FolderScan
+from ._links import Selection
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from ._dag import Link
+
+    Progress = Callable[[int], None]
+
+RUN = 16
+"""Pieces that a thread hashes in one go. A file of fewer is hashed without further threads."""
+Run = list[tuple[Cid, int]]
+
+
+def address(path: str | os.PathLike[str], *, hidden: bool = False, threads: int = 2) -> Link:
+    """The address of a file or folder, which is only read: see `add_path`."""
+    return add_path(path, hidden=hidden, threads=threads)
+
+
+def add_path(
+    path: str | os.PathLike[str],
+    write: Write = ignore,
+    *,
+    hidden: bool = False,
+    threads: int = 2,
+    progress: Progress = lambda _: None,
+    selection: Selection | None = None,
+) -> Link:
+    """Makes the blocks of a file or folder. If `path` itself is a symbolic link, it is followed.
+
+    Args:
+        write: gets each block, children before parents. Several threads call it at once.
+        hidden: with the files and folders below `path` whose names begin with a dot.
+        threads: that hash a large file.
+        progress: gets the bytes of each part of a file once they are read. It is called in the calling thread.
+        selection: which entries of a folder are added. It takes the place of `hidden`.
+
+    Raises:
+        ContentInvalid: something is neither a file, folder nor link, its name is no Unicode text, or a followed link
+            is broken or part of a cycle.
+        ContentFailed: a file changed while it was read.
+        OSError: something can't be read.
+    """
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(threads, "content-hash")) if threads > 1 else None
+        root = Path(path)
+        if not root.is_dir():
+            return _file(root, write, pool, threads, progress)
+        add_file = partial(_file, write=write, pool=pool, threads=threads, progress=progress)
+        return add_folder(root, write, hidden, add_file, selection)
+
+
+def add_folder(
+    root: Path, write: Write, hidden: bool, add_file: Callable[[Path], Link], selection: Selection | None = None
+) -> Link:
+    """Makes the blocks of a folder, and has `add_file` make those of each file in it. See `add_path`."""
+    return FolderScan(write, selection or Selection(hidden=hidden), add_file).run(root)
+
+
+def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: int, progress: Progress) -> Link:
+    found = file_status(path)
+    builder = FileBuilder(write)
+    pieces = max(-(-found.st_size // CHUNK), 1)
+    room = max(min(found.st_size, CHUNK), 1)  # with one byte a file that hides its size, as those in /proc, is noticed
+    jobs = (partial(_hash, path, range(at, min(at + RUN, pieces)), room, write) for at in range(0, pieces, RUN))
+    for run in (job() for job in jobs) if pool is None or pieces <= RUN else _ahead(pool, 2 * threads, jobs):
+        if builder.size % CHUNK:
+            break  # it has become shorter
+        for cid, size in run:
+            builder.add_leaf(cid, size)
+        progress(sum(size for _, size in run))
+    check_unchanged(path, found, builder.size)
+    return builder.finish()
+
+
+def file_status(path: Path) -> os.stat_result:
+    """What `check_unchanged` compares. Raises `ContentInvalid` if it is no file."""
+    found = path.stat()
+    if not S_ISREG(found.st_mode):
+        raise ContentInvalid(f"{path} is neither a file, folder nor link: move it elsewhere, or hide it by a dot")
+    return found
+
+
+def check_unchanged(path: Path, before: os.stat_result, size: int) -> None:
+    """Raises `ContentFailed` if a file changed while `size` bytes of it were read."""
+    after = path.stat()
+    if (size, after.st_mtime_ns, after.st_ino) != (before.st_size, before.st_mtime_ns, before.st_ino):
+        raise ContentFailed(f"{path} changed while it was read: add it again once nothing writes to it")
+
+
+def _ahead(pool: ThreadPoolExecutor, most: int, jobs: Iterator[Callable[[], Run]]) -> Iterator[Run]:
+    """The results in order, while at most so many jobs are given out."""
+    waiting: deque[Future[Run]] = deque()
+    for job in jobs:
+        waiting.append(pool.submit(job))
+        if len(waiting) >= most:
+            yield waiting.popleft().result()
+    while waiting:
+        yield waiting.popleft().result()
+
+
+def _hash(path: Path, pieces: range, room: int, write: Write) -> Run:
+    """Reads and writes some pieces of a file, each of at most `room` bytes; fewer if it has become shorter."""
+    buffer = memoryview(bytearray(room))
+    run: Run = []
+    with path.open("rb", buffering=0) as file:
+        file.seek(pieces.start * CHUNK)
+        for _ in pieces:
+            size = 0
+            while size < room and (got := file.readinto(buffer[size:])):
+                size += got
+            if not size:
+                break
+            cid = cid_of(RAW, buffer[:size])
+            write(cid, buffer[:size])
+            run.append((cid, size))
+    return run

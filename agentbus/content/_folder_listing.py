@@ -1,0 +1,79 @@
+"""What is in a folder."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+from ..errors import ContentNotFound
+from ..observability._terminal import shell_word
+from ._cid import RAW, Cid
+from ._dag import Kind, Link, read_node
+from ._folder_dag import FolderWalk
+
+Block = Callable[[Cid], Awaitable[bytes]]
+"""Gets a block."""
+AT_ONCE = 64
+"""Blocks that are requested together."""
+KINDS = {Kind.FOLDER: "folder", Kind.SHARD: "folder", Kind.SYMLINK: "link"}
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """What is in a folder.
+
+    Attributes:
+        name: its name there.
+        cid: its address.
+        size: bytes on the disk of a store, as the folder says.
+        kind: ``file``, ``folder`` or ``link``.
+    """
+
+    name: str
+    cid: str
+    size: int
+    kind: str
+
+
+async def entries(folder: Cid, block: Block) -> Sequence[Entry]:
+    """All of a folder, by name."""
+    found = sorted([link async for link in _links(folder, block)])
+    nodes = list(dict.fromkeys(link.cid for link in found if link.cid.codec != RAW))  # a raw block is always a file
+    kinds: dict[Cid, str] = {}
+    for start in range(0, len(nodes), AT_ONCE):
+        for cid, data in (await _several(nodes[start : start + AT_ONCE], block)).items():
+            kinds[cid] = KINDS.get(read_node(cid, data).kind, "file")
+    return [Entry(link.name, str(link.cid), link.size, kinds.get(link.cid, "file")) for link in found]
+
+
+async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
+    """What a path in a folder leads to. Raises `ContentNotFound`."""
+    for name in names:
+        found = [link async for link in _links(folder, block, name)]
+        if not found:
+            raise ContentNotFound(
+                f"{folder} has no entry {shell_word(name)}: `agentbus content ls {folder}` shows what it has"
+            )
+        folder = found[0].cid
+    return folder
+
+
+async def _links(folder: Cid, block: Block, name: str | None = None) -> AsyncIterator[Link]:
+    walk = FolderWalk(folder, name)
+    ahead: dict[Cid, bytes] = {}
+    while (wanted := walk.wanted) is not None:
+        if wanted not in ahead:
+            ahead |= await _several([cid for cid in walk.upcoming(AT_ONCE) if cid not in ahead], block)
+        for link in walk.take(ahead.pop(wanted)):
+            yield link
+
+
+async def _several(cids: Sequence[Cid], block: Block) -> dict[Cid, bytes]:
+    """Gets blocks concurrently. After an error, none of the requests goes on."""
+    requests = [asyncio.ensure_future(block(cid)) for cid in cids]
+    try:
+        return dict(zip(cids, await asyncio.gather(*requests), strict=True))
+    finally:
+        for request in requests:
+            request.cancel()

@@ -1,0 +1,220 @@
+"""Keeps the bytes of messages that are larger than the broker takes, and fetches those of others: a `Carrier`.
+
+A message's content is not pinned, and expires after an hour. Where identities exist, only those may fetch it to whom
+the message went.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnected
+from ..messaging._durable_streams import DurableStreams
+from ..messaging._port import Port
+from ..messaging._serialization import LargeMessage
+from ._durable_payloads import KeptContent
+
+if TYPE_CHECKING:
+    from ._backend import Station
+    from ._cid import Cid
+    from .store import BlockStore
+
+KEPT_S = 3600.0
+"""Seconds for which a message's content is kept."""
+QUIET_S = 0.5
+"""A node that ends waits until nobody has asked for its content for so long, if it has sent large messages just before.
+Otherwise a program that publishes one and ends would send a reference to nothing."""
+
+
+class ContentCarrier:
+    """One node's.
+
+    Args:
+        port: the node's own.
+        station: opens the node's side of the content exchange.
+        streams: the realm's, which have the content of durable events.
+    """
+
+    def __init__(self, port: Port, station: Callable[[], Station], streams: DurableStreams) -> None:
+        self._port = port
+        self._bus = port.bus
+        self._station = station
+        self._kept = KeptContent(self._bus, streams)
+        self._fetches: dict[tuple[bytes, int], _Shared] = {}
+        self._added_s = self._kept_s = float("-inf")
+        self._tidying: asyncio.Task[None] | None = None
+
+    def _readers(self, subject: str) -> tuple[str, ...]:
+        """Who may read a message to that subject: one agent, or one node for an answer. Empty: all members."""
+        if self._bus.guard is None:
+            return ()
+        _, kind, name, *_ = subject.split(".")
+        return (name,) if kind in ("to", "in") else ()
+
+    # -- out -------------------------------------------------------------------------------------------------------
+
+    async def add(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
+        """Adds the bytes of a message to the store. Raises `ContentStoreFull`, `ContentFailed`."""
+        station = self._station()
+        store, root = await asyncio.to_thread(self._add, station, kind, payload, self._readers(subject))
+        self._added_s = self._bus.loop.time()
+        self._expires()
+        return LargeMessage(root=root.to_bytes(), size=len(payload), type=kind, holder=self._bus.inbox, store=store.id)
+
+    def _add(self, station: Station, kind: str, payload: bytes, readers: tuple[str, ...]) -> tuple[BlockStore, Cid]:
+        from ._add import Addition, add
+        from .store import Tree
+
+        store, now_us = station.store(), time.time_ns() // 1000
+        terms = Tree(
+            realm=self._bus.subjects.realm,
+            readers=readers,
+            name=kind,
+            added_us=now_us,
+            expires_us=now_us + int(KEPT_S * 1e6),
+        )
+        return store, add(Addition(store, terms), payload, lambda _done, _total: None)
+
+    def _expires(self) -> None:
+        """A message's content is in the store now, and is to be removed when it has expired."""
+        self._kept_s = self._bus.loop.time()
+        if self._tidying is None:
+            self._tidying = self._bus.loop.create_task(self._tidy_later(), name=f"{self._port.source}: tidy content")
+
+    async def _tidy_later(self) -> None:
+        began_s = float("-inf")
+        while self._kept_s > began_s:
+            began_s = self._bus.loop.time()
+            await asyncio.sleep(KEPT_S + 1.0)
+            await self.tidy()
+        self._tidying = None
+
+    async def tidy(self) -> None:
+        """Removes content that has expired."""
+        with suppress(AgentBusError):  # the next one tries again
+            store = await asyncio.to_thread(self._station().store)
+            await asyncio.to_thread(self._tidy, store)
+
+    def _tidy(self, store: BlockStore) -> None:
+        """Removes messages that have expired, also those of which only a part has come."""
+        now_us = time.time_ns() // 1000
+        for tree in store.trees(realm=self._bus.subjects.realm):
+            if not tree.complete and 0 < tree.expires_us <= now_us:  # no transfer lasts so long
+                store.drop(tree.id)
+        store.collect(room=0)
+
+    def close(self) -> None:
+        """The node ends. Another one that uses the store removes what has expired when it needs room."""
+        if self._tidying is not None:
+            self._tidying.cancel()
+
+    async def given(self, timeout_s: float) -> None:
+        """Returns when nobody seems to fetch what was added lately, or after that time."""
+        time_s = self._bus.loop.time
+        until_s = time_s() + timeout_s
+        while self._added_s > float("-inf"):
+            quiet_s = max(self._added_s, self._bus.own_inbox.heard_s) + QUIET_S
+            if time_s() >= min(quiet_s, until_s):
+                return
+            await asyncio.sleep(min(quiet_s, until_s) - time_s())
+
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+        """Stores the bytes of a durable event in the realm's stream of content: see `Carrier.keep`."""
+        return await self._kept.add(kind, payload, timeout_s, where)
+
+    # -- in --------------------------------------------------------------------------------------------------------
+
+    async def fetch(self, told: LargeMessage, subject: str) -> bytes:
+        """The bytes of a message that came on that subject: from this node's store, or else from its sender's node.
+
+        Raises:
+            ContentNotFound: its sender has gone, or does not have it any more.
+            ContentInvalid: they are not what the message said.
+            ContentStoreFull, ContentFailed, NotConnected, Closed.
+        """
+        if not told.holder:
+            return await self._kept.fetch(told)
+        key = told.root, told.size  # which is checked
+        shared = self._fetches.get(key)
+        if shared is None:  # several agents of this node may hear one message
+            work = self._fetch(told, self._readers(subject))
+            name = f"{self._port.source}: fetch a {told.type}"
+            shared = self._fetches[key] = _Shared(self._bus.loop.create_task(work, name=name))
+        shared.users += 1
+        try:
+            return await asyncio.shield(shared.task)
+        finally:
+            shared.users -= 1
+            if not shared.users:
+                self._fetches.pop(key, None)
+                shared.task.cancel()
+
+    async def _fetch(self, told: LargeMessage, readers: tuple[str, ...]) -> bytes:
+        from ._cid import Cid
+        from .transfer._codec import Held
+
+        root, _ = Cid.read(told.root)
+        station = self._station()
+        store = await asyncio.to_thread(station.store)
+        found = await asyncio.to_thread(self._read, store, root, told.size, readers)
+        if found is not None:
+            return found
+        fetch = station.exchange.fetch(root, port=self._port)
+        try:
+            await asyncio.sleep(0)  # a holder that is known from the begin would get more time to come back
+            if self._bus.subjects.is_inbox(told.holder):  # else it has to be looked for
+                fetch.found(told.holder, Held(root, told.store, readers))
+            await fetch.done()
+        except (ContentNotFound, NotConnected):  # its sender has gone, or the broker: the message is lost
+            await fetch.close()
+            await asyncio.to_thread(self._drop, store, root)
+            raise
+        finally:
+            await fetch.close()
+        found = await asyncio.to_thread(self._read, store, root, told.size, readers)
+        if found is None:
+            raise ContentNotFound(f"a {told.type} was removed from the content store before it was read: send it again")
+        self._expires()
+        return found
+
+    def _drop(self, store: BlockStore, root: Cid) -> None:
+        """Removes what has come of a message."""
+        for tree in store.trees(root=root, realm=self._bus.subjects.realm):
+            if tree.expires_us and not tree.complete:
+                store.drop(tree.id)
+
+    def _read(self, store: BlockStore, root: Cid, size: int, readers: tuple[str, ...]) -> bytes | None:
+        """The bytes if the store has all of them; else begins the tree that they will belong to."""
+        from ._file_dag import FileWalk
+        from .store import Tree
+
+        realm = self._bus.subjects.realm
+        trees = list(store.trees(root=root, realm=realm))
+        if not any(tree.complete for tree in trees):
+            if not trees:
+                expires_us = time.time_ns() // 1000 + int(KEPT_S * 1e6)
+                store.begin(Tree(root=root, realm=realm, readers=readers, expires_us=expires_us))
+                store.commit()
+            return None
+        walk, parts, length = FileWalk(root), list[bytes](), 0
+        while (wanted := walk.wanted) is not None:
+            block = store.get(wanted)
+            if block is None:
+                return None
+            parts.append(bytes(walk.take(block)))
+            length += len(parts[-1])
+            if walk.size != size or length > size:
+                raise ContentInvalid(f"a message of {size} bytes was announced, and {root} has {walk.size}")
+        return b"".join(parts)
+
+
+class _Shared:
+    """A transfer that several wait for."""
+
+    def __init__(self, task: asyncio.Task[bytes]) -> None:
+        self.task = task
+        self.users = 0

@@ -1,0 +1,363 @@
+"""`node.content` and `ctx.content`: data of any size, named by its address."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from dataclasses import replace as replaced
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
+from ..messaging._port import Port
+from ._access import wider_access
+from ._add import Addition, add, add_stream, address_of, name_of, pin
+from ._attestation import attester_of, folders_of, origin_of
+from ._backend import Station, check_readers
+from ._cid import Buffer, Cid, parse_path
+from ._dedicated_thread import in_own_thread
+from ._download import Getting, leased
+from ._folder_listing import Entry, entries, inner
+from ._links import Links, Selection
+from ._reader import Reader
+from ._save import check_target, save_in_thread
+from .replicas._local_store import COPIES
+from .store import RECOVERED, BlockStore, Tree, Verification
+from .store._removal import roots_of
+
+Progress = Callable[[int, int], None]
+"""Called in the event loop with the bytes that are done, and with all of them; 0 as long as that is unknown."""
+REPAIRS = 16
+"""Damaged items that are fetched at once."""
+
+
+class Content:
+    """Keeps data of any size, and gets it from other nodes. All nodes of a user on one machine share one store.
+
+    Where an address is expected, ``CID/NAME/NAME`` names a file in a folder.
+
+    Args:
+        station: the node's.
+        port: in whose name data is fetched.
+    """
+
+    __slots__ = ("_port", "_station")
+
+    def __init__(self, station: Station, port: Port) -> None:
+        self._station = station
+        self._port = port
+
+    # -- adding ----------------------------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        source: Path | Buffer | AsyncIterable[bytes] | IO[bytes],
+        *,
+        readers: Sequence[str] = (),
+        group: str | None = None,
+        public: bool = False,
+        replicas: int = 1,
+        made_from: Sequence[str] = (),
+        hidden: bool = False,
+        links: Links = "auto",
+        only_hash: bool = False,
+        wait_s: float | None = None,
+        progress: Progress | None = None,
+    ) -> str:
+        """Adds data and returns its address. It is kept until `unpin` or `remove`.
+
+        Everything that is left out of a folder is logged as a warning. Adding content again repairs its damaged blocks,
+        and never takes access away: a warning names those who can still read it.
+
+        Args:
+            source: the path of a file or folder, the bytes themselves, or a stream of them.
+            readers: the agents that may fetch it, and roles, as ``role:operator``; by default all members of the realm.
+            group: encrypts it for the present members of a group, of which an agent of this node is one
+                (`agentbus.security.sealing.GroupMember`). Names in a folder, and sizes, stay visible.
+            public: whether ``agentbus content serve`` gives it to anybody.
+            replicas: how many stores are to have it. `wait_for_replicas` waits for the copies.
+            made_from: the addresses of its inputs. A statement of them, the program, this agent and the time goes with
+                the content, signed by the node's identity: ``agentbus content why`` shows it.
+            hidden: whether files and folders whose names start with a dot are added.
+            links: what to do with symbolic links that lead out of a folder. ``"auto"`` follows those of the Hugging
+                Face cache and leaves out the others, ``"follow"`` follows all, and ``"keep"`` stores them as links.
+            only_hash: compute the address, and add nothing.
+            wait_s: wait up to this many seconds for the copies that `replicas` asks for.
+            progress: see `Progress`.
+
+        Raises:
+            ContentNotFound: an input is named by a path that leads nowhere.
+            ConfigurationError: the arguments do not fit one another, or no agent here belongs to the group.
+            Unauthorized: the agent that belongs to the group has no key: see `GroupMember.seal`.
+            ContentStoreFull: no room is left.
+            ContentInvalid: an input is no address; or something in a folder is neither file, folder nor link.
+            ContentFailed: a file changed while it was read.
+            DeadlineExceeded: the content was added, but has too few copies after `wait_s`.
+            OSError: it can't be read.
+        """
+        if isinstance(source, str):
+            raise ConfigurationError(f"put({source[:40]!r}): write Path(...) for a file, .encode() for the text itself")
+        bus = self._port.bus
+        names = check_readers((readers,) if isinstance(readers, str) else readers)
+        if names and bus.guard is None:
+            raise ConfigurationError(f"readers={names!r}: in a realm without identities anybody can use any name")
+        if names and public:
+            raise ConfigurationError(f"readers={names!r} and public=True: it is for these readers, or for anybody")
+        if wait_s is not None and replicas < 2:
+            raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
+        selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning, store=self._station.folder)
+        told = self._told(progress)
+        if only_hash:
+            return str(await address_of(source, selection, told, group=group))
+        inputs = [await self._own_address(cid) for cid in _addresses(made_from)]
+        terms = Tree(
+            realm=bus.subjects.realm,
+            readers=names,
+            group=group or "",
+            public=public,
+            pinned=True,
+            replicas=replicas,
+            name=name_of(source) if isinstance(source, Path) else "",
+            added_us=bus.clock_us(),
+        )
+        store = await asyncio.to_thread(self._station.store)
+        state = partial(self._origin, store, inputs, made_from) if inputs else None
+        addition = await asyncio.to_thread(Addition, store, terms, self._station.hosted, state)
+
+        def warned(root: Cid) -> str:
+            if warning := wider_access(store, root, terms):
+                self._station.log.warning(warning)
+            return str(root)
+
+        def added(source: Path | Buffer | IO[bytes]) -> str:
+            return warned(add(addition, source, told, selection=selection))
+
+        try:
+            if isinstance(source, AsyncIterable):
+                cid = await asyncio.to_thread(warned, await add_stream(addition, source, told))
+            elif isinstance(source, (Path, Buffer)):
+                cid = await asyncio.to_thread(added, source)
+            else:
+                cid = await in_own_thread(partial(added, source), "agentbus: put a stream")
+        except asyncio.CancelledError:
+            addition.stop()
+            raise
+        if wait_s is not None:
+            await self.wait_for_replicas(cid, timeout_s=wait_s)
+        return cid
+
+    def _origin(self, store: BlockStore, inputs: Sequence[Cid], made_from: Sequence[str], root: Cid) -> bytes:
+        bus, agent = self._port.bus, self._port.source
+        return origin_of(
+            root,
+            inputs,
+            agent="" if agent == bus.node else agent,
+            node=bus.node,
+            realm=bus.subjects.realm,
+            made_us=bus.clock_us(),
+            attester=attester_of(bus.guard),
+            get=store.get,
+            folders=folders_of(_addresses(made_from)),
+        )
+
+    def _told(self, progress: Progress | None) -> Progress:
+        """The same, for another thread."""
+        if progress is None:
+            return lambda _done, _total: None
+        loop = self._port.bus.loop
+
+        def tell(done: int, total: int) -> None:
+            with suppress(RuntimeError):  # the loop has ended: nobody waits
+                loop.call_soon_threadsafe(progress, done, total)
+
+        return tell
+
+    # -- reading ---------------------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def open(self, cid: str) -> AsyncGenerator[Reader]:
+        """Opens a file for reading and seeking. Its blocks are fetched as they are read.
+
+        Raises:
+            ContentNotFound: no node that is there has it, or gives it to this agent.
+            ContentInvalid: no address, or a folder.
+            Unauthorized: it is encrypted for a group, and nobody on this node was a member when it was added.
+        """
+        async with self._getting(cid) as (got, root):
+            reader = Reader(await got.walk(root), got.kept, got.block, prefetch=got.prefetch, fetch_all=got.start_whole)
+            yield reader
+            if got.is_fetching and reader._has_read_all():  # pyright: ignore[reportPrivateUsage]
+                with suppress(ContentFailed):  # a complete copy is served to other nodes
+                    await got.whole()
+
+    async def save(self, cid: str, path: Path, *, replace: bool = False, progress: Progress | None = None) -> None:
+        """Writes a file or folder. Saving what is already there succeeds.
+
+        A file replaces a file once the new one is whole. A folder needs a new or empty folder.
+
+        Args:
+            replace: make the path equal to the content, and delete whatever else is in it.
+            progress: see `Progress`.
+
+        Raises:
+            ContentNotFound, ContentInvalid, Unauthorized: as for `open`.
+            ContentStoreFull: the store has no room for it.
+            ContentFailed: the path holds other content, or its disk has no room; or `replace` names the working folder,
+                the home folder, the store, or a parent of one of them.
+            OSError: the path can't be written.
+        """
+        await asyncio.to_thread(check_target, Path(path), self._station.folder, replace=replace)
+        async with self._getting(cid, progress) as (got, root):
+            await got.walk(root)  # who can't decrypt a file need not fetch it
+            await got.whole()
+            store = await asyncio.to_thread(self._station.store)
+            get = partial(_there, store, root)
+            walk = partial(got.keys.walk, get=get)
+            await save_in_thread(root, Path(path), get, walk, replace=replace, make_room=store.make_room_for)
+
+    async def fetch(self, cid: str, *, progress: Progress | None = None) -> str:
+        """Brings a file or folder into this store. The copy may be removed when room is needed.
+
+        Returns:
+            Its own address, which `cid` may also name by a path in a folder.
+
+        Raises:
+            ContentNotFound, ContentInvalid: as for `open`.
+            ContentStoreFull: the store has no room for it.
+        """
+        async with self._getting(cid, progress) as (got, root):
+            await got.whole()
+        return str(root)
+
+    async def ls(self, cid: str) -> Sequence[Entry]:
+        """The entries of a folder, by name. Raises as `open`."""
+        async with self._getting(cid) as (got, root):
+            return await entries(root, got.block)
+
+    @asynccontextmanager
+    async def _getting(self, text: str, progress: Progress | None = None) -> AsyncGenerator[tuple[Getting, Cid]]:
+        root, names = parse_path(text)
+        async with AsyncExitStack() as stack:
+            if names:  # nothing else of the folder is needed
+                await stack.enter_async_context(leased(self._station, root))
+                async with aclosing(Getting(self._station, self._port, root, None)) as folder:
+                    root = await inner(root, names, folder.block)
+            await stack.enter_async_context(leased(self._station, root))
+            yield await stack.enter_async_context(aclosing(Getting(self._station, self._port, root, progress))), root
+
+    async def _own_address(self, text: str) -> Cid:
+        """The address of a file or folder, which may be named by a path."""
+        root, names = parse_path(text)
+        if names:
+            async with self._getting(text) as (_, root):
+                pass
+        return root
+
+    # -- keeping ---------------------------------------------------------------------------------------------------
+
+    async def pin(self, cid: str, *, progress: Progress | None = None) -> None:
+        """Keeps content until `unpin`; fetches it first if it is not here. Raises as `fetch`."""
+        async with self._getting(cid, progress) as (got, root):
+            await got.whole()
+            store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
+            await asyncio.to_thread(pin, store, root, realm)
+
+    async def unpin(self, cid: str) -> None:
+        """Lets content be removed when room is needed, or by ``agentbus content gc``. Raises `ContentNotFound`."""
+        store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
+        if not await asyncio.to_thread(store.unpin, Cid.parse(cid), realm):
+            raise ContentNotFound(f"{cid} is not in this store: `agentbus content ls` shows what is")
+
+    async def remove(self, cid: str) -> None:
+        """Withdraws content: this store stops serving it at once, in every realm, whether it is pinned or not.
+
+        Blocks that other content needs stay. If other content includes all of it, a warning names that content. Copies
+        in other stores are not affected.
+
+        Raises:
+            ContentNotFound: the store does not have the content, or has it only as a part of other content.
+        """
+        root = Cid.parse(cid)
+        store = await asyncio.to_thread(self._station.store)
+        removal = await asyncio.to_thread(store.remove, root)
+        if removal.containers:
+            self._station.log.warning(
+                f"{root} can still be read as a part of {roots_of(removal.containers)}. Remove that content, too"
+            )
+
+    async def verify(self, *, repair: bool = False, progress: Progress | None = None) -> Verification:
+        """Checks every block of the store against its address.
+
+        Args:
+            repair: fetch damaged blocks from other nodes, and take back data that the index does not know. Without it,
+                nothing is changed.
+            progress: see `Progress`.
+        """
+        store = await asyncio.to_thread(self._station.store)
+        found = await asyncio.to_thread(store.verify, repair=repair, progress=self._told(progress))
+        if repair and found.damaged:
+            await self.repair()
+            return replaced(found, damaged=await asyncio.to_thread(store.damaged))
+        return found
+
+    async def repair(self) -> Sequence[str]:
+        """Fetches the blocks that are known to be damaged from other nodes of this realm.
+
+        Returns:
+            The addresses of the content that is still damaged.
+        """
+        store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
+        turns = asyncio.Semaphore(REPAIRS)
+
+        async def fetch(root: Cid) -> None:
+            with suppress(ContentFailed):
+                async with turns:
+                    await self.fetch(str(root))
+
+        damaged = await asyncio.to_thread(store.damaged)
+        roots = {tree.root for tree in damaged if tree.root and tree.realm in (realm, realm + COPIES, RECOVERED)}
+        await asyncio.gather(*map(fetch, roots))
+        return list(dict.fromkeys(str(tree.root) for tree in await asyncio.to_thread(store.damaged)))
+
+    async def wait_for_replicas(self, cid: str, *, timeout_s: float = 60.0, progress: Progress | None = None) -> None:
+        """Returns when as many stores have some content as `put` was told by ``replicas``.
+
+        Args:
+            progress: called with the number of stores that have it, and of those that are to have it.
+
+        Raises:
+            DeadlineExceeded: fewer have it after that time. Copies are still made.
+            ContentNotFound: it was not added to this store with ``replicas=2`` or more.
+        """
+        root, replicas = Cid.parse(cid), self._station.replicas
+        try:
+            async with asyncio.timeout(timeout_s):
+                await replicas.enough(root, progress)
+        except TimeoutError:
+            have, wanted = replicas.count(root)
+            raise DeadlineExceeded(
+                f"{have or 'too few'} of {wanted or 'the'} stores have {root} after {timeout_s:g} s: start more nodes, "
+                "each with a store of its own; the copies are made then"
+            ) from None
+
+
+def _addresses(made_from: Sequence[str]) -> Sequence[str]:
+    """The inputs, all of them addresses. Raises `ContentInvalid`, `ConfigurationError`."""
+    found = (made_from,) if isinstance(made_from, str) else tuple(made_from)
+    for cid in found:
+        if not isinstance(cid, str):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise ConfigurationError(f"made_from={cid!r}: give the address that `put` has returned, a text")
+        parse_path(cid)
+    return found
+
+
+def _there(store: BlockStore, root: Cid, cid: Cid) -> bytes:
+    """A block of some content that was fetched. Blocks."""
+    block = store.get(cid)
+    if block is None:
+        raise ContentNotFound(
+            f"{root} was removed from the store meanwhile, or damaged: try again, or run `agentbus content verify`"
+        )
+    return block

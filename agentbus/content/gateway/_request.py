@@ -1,0 +1,163 @@
+"""What a request to the gateway asks for: its address, headers and parameters, read and checked.
+
+References: https://specs.ipfs.tech/http-gateways/trustless-gateway/, https://specs.ipfs.tech/http-gateways/path-gateway/
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from string import printable
+from typing import Literal
+from urllib.parse import parse_qs, quote, unquote, unquote_to_bytes, urlencode, urlsplit
+
+from ...errors import ContentInvalid
+from .._cid import Cid, shown
+
+PROBE = "bafkqaaa"
+"""The address of nothing at all, which clients ask for to learn whether this is a gateway."""
+RAW_TYPE, CAR_TYPE = "application/vnd.ipld.raw", "application/vnd.ipld.car"
+TYPES = {RAW_TYPE: "raw", CAR_TYPE: "car"}
+WANTED = "ask for blocks with ?format=raw, or for all blocks of a file or folder with ?format=car"
+VARIANTS = {"version": ("1",), "order": ("dfs", "unk"), "dups": ("y", "n")}
+"""The parameters of a CAR, and the values that can be had."""
+
+Scope = Literal["block", "entity", "all"]
+
+
+class Declined(Exception):
+    """A request that gets no content: the status of HTTP, and why."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Asked:
+    """A request for content.
+
+    Attributes:
+        root: None for `PROBE`.
+        path: names of entries, from folder to folder.
+        car: a CAR; else one block.
+        scope: which blocks of a CAR, after those of the path: one, those of a file or of a folder's list, or all.
+        span: the first and the last byte that is wanted of a file. Negative ones count from the end; None is the last.
+        dups: whether a block comes each time that it is linked to, or once.
+        filename: under which the answer is to be saved; empty for the address.
+        location: where this very answer is without an `Accept` header; empty if that is the address asked for.
+    """
+
+    root: Cid | None
+    path: tuple[str, ...] = ()
+    car: bool = False
+    scope: Scope = "all"
+    span: tuple[int, int | None] | None = None
+    dups: bool = False
+    filename: str = ""
+    location: str = ""
+
+
+def read_request(target: str, accept: str = "") -> Asked:
+    """Reads the target of a request, as it stands in its first line, and its `Accept` header.
+
+    Raises:
+        Declined: it is no address of content, or asks for what this gateway does not give.
+    """
+    try:
+        url = urlsplit(quote(target, safe=printable, errors="surrogateescape"))  # some clients leave that to others
+        query = {name: values[0] for name, values in parse_qs(url.query, max_num_fields=32).items()}
+    except ValueError:
+        raise Declined(400, f"{shown(target)} is no address that can be read: write /ipfs/CID?format=raw") from None
+    root, path = _content_path(url.path)
+    form, variant = _form(query.get("format", ""), accept)
+    if form == "raw" and path:
+        raise Declined(400, "a block has no path: ask for its own address, or for ?format=car")
+    if form == "raw":
+        location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form})}"
+        return Asked(root=root, filename=query.get("filename", ""), location=location)
+    variant |= {name: query[f"car-{name}"] for name in VARIANTS if f"car-{name}" in query}
+    for name, value in variant.items():
+        if value not in VARIANTS[name]:
+            raise Declined(400, f"no CAR with {name}={shown(value)}: this gateway has {' and '.join(VARIANTS[name])}")
+    named = {f"car-{name}": value for name, value in variant.items()}
+    location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form, **named})}"
+    return Asked(
+        root=root,
+        path=path,
+        car=True,
+        scope=_scope(query),
+        span=_span(query["entity-bytes"]) if "entity-bytes" in query else None,
+        dups=variant.get("dups") == "y",
+        filename=query.get("filename", ""),
+        location=location,
+    )
+
+
+def _content_path(raw: str) -> tuple[Cid | None, tuple[str, ...]]:
+    """The address and the names in a URL's path. These are decoded one by one: a name may have ``%2F`` in it."""
+    space, _, rest = raw.lstrip("/").partition("/")
+    if space != "ipfs" or not rest.strip("/"):
+        raise Declined(404, f"nothing is at {shown(unquote(raw))}: content is at /ipfs/CID, and {WANTED}")
+    text, *encoded = [part for part in rest.split("/") if part]
+    try:
+        names = tuple(unquote_to_bytes(part).decode() for part in encoded)
+    except UnicodeDecodeError:
+        raise Declined(400, "a path that is no Unicode text: encode it in UTF-8") from None
+    for name in names:
+        if name in {".", ".."} or "/" in name or "\0" in name:
+            raise Declined(400, f"{shown(name)} is no name in a folder: write the path from the address on")
+    if text.lower() == PROBE:
+        return None, names
+    try:
+        return Cid.parse(unquote(text)), names
+    except ContentInvalid as error:
+        raise Declined(400, str(error)) from None
+
+
+def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
+    """``raw`` or ``car``, and the parameters of the latter. The URL's word goes before the header's."""
+    offers = _offers(accept)
+    if named:
+        if named not in TYPES.values():
+            raise Declined(406, f"no format {shown(named)}: {WANTED}")
+        return named, next((variant for kind, variant in offers if TYPES.get(kind) == named), dict[str, str]())
+    for kind, variant in offers:
+        if kind in TYPES and all(value in VARIANTS[name] for name, value in variant.items()):
+            return TYPES[kind], variant
+    if any(kind in TYPES for kind, _ in offers):
+        raise Declined(406, f"no CAR as in {shown(accept)}: this gateway has version=1; order=dfs; dups=y or n")
+    if offers and not any("*" in kind for kind, _ in offers):
+        raise Declined(406, f"nothing here is of type {shown(accept)}: {WANTED}")
+    raise Declined(400, f"no format is named: {WANTED}")
+
+
+def _offers(accept: str) -> list[tuple[str, dict[str, str]]]:
+    """The types that a client takes, the most welcome first, with those parameters that a CAR has."""
+    found: list[tuple[float, str, dict[str, str]]] = []
+    for offer in filter(None, (part.strip() for part in accept.lower().split(","))):
+        kind, *rest = [part.strip() for part in offer.split(";")]
+        given = {name.strip(): value.strip(' "') for name, _, value in (part.partition("=") for part in rest)}
+        weight = given.get("q", "1")
+        if quality := float(weight) if re.fullmatch(r"[01](\.\d{0,3})?", weight) else 1.0:
+            found.append((quality, kind, {name: given[name] for name in VARIANTS if given.get(name)}))
+    return [(kind, variant) for _, kind, variant in sorted(found, key=lambda offer: -offer[0])]
+
+
+def _scope(query: Mapping[str, str]) -> Scope:
+    """A range of bytes is one of a file, whatever else is asked for."""
+    if "entity-bytes" in query:
+        return "entity"
+    match query.get("dag-scope", "all"):
+        case "block" | "entity" | "all" as scope:
+            return scope
+        case other:
+            raise Declined(400, f"dag-scope={shown(other)}: write block, entity or all")
+
+
+def _span(text: str) -> tuple[int, int | None]:
+    if not (found := re.fullmatch(r"(-?\d{1,18}):(-?\d{1,18}|\*)", text, re.ASCII)):
+        raise Declined(400, f"entity-bytes={shown(text)}: write the first and the last byte, as in 0:1023 or -1024:*")
+    first, last = found.groups()
+    return int(first), None if last == "*" else int(last)

@@ -1,0 +1,225 @@
+"""The statement of an artifact's origin: a Statement v1 of in-toto with a predicate of SLSA Provenance v1.
+
+==========================================  =========================================================
+field                                       content
+==========================================  =========================================================
+``subject``                                 the artifact
+``buildDefinition.externalParameters``      ``program``
+``buildDefinition.internalParameters``      ``agent``, and ``folders`` if inputs were named by paths
+``buildDefinition.resolvedDependencies``    the inputs
+``runDetails.builder.id``                   ``agentbus:REALM/NODE``
+``runDetails.builder.builderDependencies``  the node's enrolment, which shows whose key has signed
+``runDetails.metadata.finishedOn``          the time
+==========================================  =========================================================
+
+Artifacts and inputs have the URI ``ipfs://CID``. The ``sha256`` of an artifact that is an unencrypted file is the hash
+of the file. For folders, encrypted content and inputs it is the hash in the CID, which is the hash of the root block.
+
+Reference: https://github.com/in-toto/attestation (spec/v1: statement.md, resource_descriptor.md, digest_set.md,
+field_types.md); https://github.com/slsa-framework/slsa (docs/spec/v1.0/provenance.md)
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64encode
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from ..._subjects import check_name
+from ...errors import ContentInvalid, SubjectError
+from .._cid import RAW, Cid, shown
+from ._dsse_envelope import AGAIN, read_base64, read_json
+
+STATEMENT_TYPE = "https://in-toto.io/Statement/v1"
+PREDICATE_TYPE = "https://slsa.dev/provenance/v1"
+BUILD_TYPE = "agentbus:content/put/v1"
+BUILDER = "agentbus:"
+ENROLMENT = "enrolment"
+MAX_INPUTS = 1000
+MAX_FOLDERS = 200
+"""Folders of inputs that a statement names. With more, a statement of `MAX_INPUTS` would not fit its envelope."""
+MAX_PROGRAM = 1000
+"""Characters; the rest is cut off."""
+MAX_NAME = 255
+DIGEST = re.compile("[0-9a-f]{64}")
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Origin:
+    """What somebody states about an artifact's origin.
+
+    Attributes:
+        cid: the artifact.
+        made_from: its inputs.
+        program: what made it, as a person would name it: ``train.py``, ``trainer 1.4``.
+        agent: the agent that added it; empty: the node itself.
+        node, realm: where.
+        made_us: when, in microseconds since 1970.
+        enrolment: the node's signed enrolment; empty: it has none.
+        sha256: the hash of the file in hexadecimal; empty if the statement has only the hash in the address.
+        folders: the folders through which inputs were named, as in ``FOLDER/train.csv``.
+    """
+
+    cid: Cid
+    made_from: tuple[Cid, ...] = ()
+    program: str = ""
+    agent: str = ""
+    node: str
+    realm: str
+    made_us: int
+    enrolment: bytes = field(default=b"", repr=False)
+    sha256: str = ""
+    folders: tuple[Cid, ...] = ()
+
+    @property
+    def made_at(self) -> datetime:
+        """When, in UTC."""
+        return EPOCH + timedelta(microseconds=self.made_us)
+
+
+def encode_statement(origin: Origin) -> bytes:
+    """The statement as JSON. Raises `ContentInvalid` if there are more than `MAX_INPUTS` inputs."""
+    if len(origin.made_from) > MAX_INPUTS:
+        raise ContentInvalid(
+            f"made_from names {len(origin.made_from):,} inputs, more than {MAX_INPUTS:,}: add a folder that holds "
+            "them, and name that"
+        )
+    program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # file names may hold half characters
+    enrolment = [{"name": ENROLMENT, "content": b64encode(origin.enrolment).decode()}] if origin.enrolment else []
+    folders = {"folders": [f"ipfs://{cid}" for cid in origin.folders[:MAX_FOLDERS]]} if origin.folders else {}
+    told = {
+        "_type": STATEMENT_TYPE,
+        "subject": [_descriptor(origin.cid, origin.sha256)],
+        "predicateType": PREDICATE_TYPE,
+        "predicate": {
+            "buildDefinition": {
+                "buildType": BUILD_TYPE,
+                "externalParameters": {"program": program},
+                "internalParameters": {"agent": origin.agent, **folders},
+                "resolvedDependencies": [_descriptor(cid) for cid in origin.made_from],
+            },
+            "runDetails": {
+                "builder": {"id": f"{BUILDER}{origin.realm}/{origin.node}", "builderDependencies": enrolment},
+                "metadata": {"finishedOn": origin.made_at.isoformat().replace("+00:00", "Z")},
+            },
+        },
+    }
+    return json.dumps(told, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def decode_statement(payload: bytes) -> Origin:
+    """The origin that a statement tells of. Raises `ContentInvalid`, also for statements of other programs."""
+    told = read_json(payload, "a statement (in-toto)")
+    match told:
+        case {"_type": str(kind), "predicateType": str(about)} if (kind, about) != (STATEMENT_TYPE, PREDICATE_TYPE):
+            raise ContentInvalid(
+                f"a statement of type {kind[:60]!r} with {about[:60]!r}: agentbus reads {STATEMENT_TYPE} with "
+                f"{PREDICATE_TYPE}. Read it with a tool for in-toto"
+            )
+        case {
+            "_type": str(),
+            "predicateType": str(),
+            "subject": [subject],
+            "predicate": {
+                "buildDefinition": {
+                    "buildType": str(build),
+                    "externalParameters": {"program": str(program)},
+                    "internalParameters": {"agent": str(agent), **parameters},
+                    "resolvedDependencies": [*inputs],
+                },
+                "runDetails": {
+                    "builder": {"id": str(builder), "builderDependencies": [*enrolments]},
+                    "metadata": {"finishedOn": str(finished)},
+                },
+            },
+        } if (
+            build == BUILD_TYPE
+            and builder.startswith(BUILDER)
+            and len(inputs) <= MAX_INPUTS
+            and len(program) <= MAX_PROGRAM
+        ):
+            realm, _, node = builder.removeprefix(BUILDER).partition("/")
+            cid, sha256 = _artifact(subject)
+            return Origin(
+                cid=cid,
+                sha256=sha256,
+                folders=_folders(parameters.get("folders")),
+                made_from=tuple(_artifact(each)[0] for each in inputs),
+                program=program,
+                agent=_name(agent, "agent") if agent else "",
+                node=_name(node, "node"),
+                realm=_name(realm, "realm"),
+                made_us=_time(finished),
+                enrolment=_enrolment(enrolments),
+            )
+        case _:
+            raise ContentInvalid(
+                "a statement that agentbus has not written, or that is damaged: a field is missing or too long. "
+                f"Read it with a tool for in-toto. {AGAIN}"
+            )
+
+
+def _descriptor(cid: Cid, sha256: str = "") -> dict[str, Any]:
+    return {"uri": f"ipfs://{cid}", "digest": {"sha256": sha256 or cid.digest.hex()}}
+
+
+def _address(uri: object) -> Cid:
+    with suppress(ContentInvalid):
+        if isinstance(uri, str) and uri == f"ipfs://{(cid := Cid.parse(uri))}":
+            return cid
+    raise ContentInvalid(f"a statement has the invalid address {shown(str(uri))}. {AGAIN}")
+
+
+def _folders(told: Any) -> tuple[Cid, ...]:
+    match told:
+        case [*uris]:
+            return tuple(map(_address, uris[:MAX_FOLDERS]))
+        case _:
+            return ()
+
+
+def _artifact(told: Any) -> tuple[Cid, str]:
+    """The address, and the hash if it differs from the hash in the address."""
+    match told:
+        case {"uri": str(uri), "digest": {"sha256": str(sha256)}} if DIGEST.fullmatch(sha256):
+            cid = _address(uri)
+            if sha256 == cid.digest.hex():
+                return cid, ""
+            if cid.codec != RAW:  # the address of a raw block is the hash of the file
+                return cid, sha256
+            raise ContentInvalid(f"a statement with the address {shown(uri)} and the hash of something else. {AGAIN}")
+        case _:
+            raise ContentInvalid(f"a statement with an artifact that has no address or no sha256. {AGAIN}")
+
+
+def _name(name: str, what: str) -> str:
+    if len(name) > MAX_NAME:
+        raise ContentInvalid(f"a statement whose {what} has a name of {len(name):,} characters. {AGAIN}")
+    try:
+        return check_name(name, what)
+    except SubjectError as error:
+        raise ContentInvalid(f"a statement with a creator that can't be: {error}. {AGAIN}") from None
+
+
+def _time(text: str) -> int:
+    try:
+        if text.endswith("Z"):
+            return (datetime.fromisoformat(text) - EPOCH) // timedelta(microseconds=1)
+    except ValueError:
+        pass
+    raise ContentInvalid(f"a statement with the time {text[:40]!r}, which is none in UTC. {AGAIN}")
+
+
+def _enrolment(told: list[Any]) -> bytes:
+    for each in told:
+        match each:
+            case {"name": str(name), "content": str(content)} if name == ENROLMENT:
+                return read_base64(content, ENROLMENT)
+            case _:
+                pass
+    return b""

@@ -1,0 +1,96 @@
+"""A lineage for people, as a tree in the rows of a table, and for programs, as records. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from ._lineage import Lineage
+from ._signed_statements import Claim
+
+COLUMNS = ("MADE", "ARTIFACT", "BY", "PROGRAM", "PROOF")
+UNKNOWN = "no statement"
+ELSEWHERE = " (goes on at its other line)"
+
+Row = tuple[str, str, str, str, str]
+
+
+def rows(lineage: Lineage, limit: int) -> Iterator[Row]:
+    """The tree, as `COLUMNS`: below each artifact those that are one step further. An artifact has a line for each
+    statement about it, and what is below is shown once.
+
+    Args:
+        lineage: the result of `sources` or `made_from`.
+        limit: lines; the nearest artifacts are shown, and how many are missing.
+    """
+    tree = _Tree(lineage, limit)
+    waiting = [(line, "", "") for line in reversed(range(min(lineage.starts, limit)))]
+    while waiting:
+        line, lead, above = waiting.pop()
+        if line < 0:  # not a line, but how many are missing
+            yield "", f"{lead}{-line:,} more", "", "", ""
+            continue
+        cid, claim = lineage.steps[tree.lines[line]]
+        yield _row(f"{lead}{cid}{ELSEWHERE if line in tree.elsewhere else ''}", claim)
+        below = [*tree.below.get(line, ()), *([-tree.hidden[line]] if line in tree.hidden else [])]
+        for each in reversed(below):
+            last = each == below[-1]
+            waiting.append((each, above + ("└─ " if last else "├─ "), above + ("   " if last else "│  ")))
+
+
+def records(lineage: Lineage) -> Iterator[Mapping[str, Any]]:
+    """All artifacts, the nearest first, once for each statement."""
+    for place, (cid, claim) in enumerate(lineage.steps):
+        facts = {"cid": str(cid), "wanted": place < lineage.starts, "known": claim is not None}
+        if claim is None:
+            yield facts
+            continue
+        origin = claim.origin
+        yield {
+            **facts,
+            "made_from": [str(each) for each in origin.made_from],
+            "program": origin.program,
+            "agent": origin.agent,
+            "node": origin.node,
+            "realm": origin.realm,
+            "made_us": origin.made_us,
+            "proof": claim.proof.name.lower(),
+        }
+
+
+class _Tree:
+    """Which steps stand in which line, found breadth first, so that the nearest are there.
+
+    Attributes:
+        lines: for each line its place in the steps.
+        below: the lines below a line.
+        hidden: how many more there would be below it.
+        elsewhere: lines of steps that another line goes on with.
+    """
+
+    def __init__(self, lineage: Lineage, limit: int) -> None:
+        self.lines = list(range(min(lineage.starts, limit)))
+        self.below: dict[int, list[int]] = {}
+        self.hidden: dict[int, int] = {}
+        self.elsewhere: set[int] = set()
+        followed: set[int] = set()
+        for line, place in enumerate(self.lines):  # which grows meanwhile
+            for each in lineage.after(place):
+                if place in followed:
+                    self.elsewhere.add(line)
+                    break
+                if len(self.lines) < limit:
+                    self.below.setdefault(line, []).append(len(self.lines))
+                    self.lines.append(each)
+                else:
+                    self.hidden[line] = self.hidden.get(line, 0) + 1
+            followed.add(place)
+
+
+def _row(artifact: str, claim: Claim | None) -> Row:
+    if claim is None:
+        return "", artifact, "", "", UNKNOWN
+    origin = claim.origin
+    by = f"{origin.agent} on {origin.node}" if origin.agent else origin.node
+    made = origin.made_at.strftime("%Y-%m-%d %H:%M:%S")
+    return made, artifact, f"{by} in {origin.realm}", origin.program, claim.proof.value

@@ -1,0 +1,93 @@
+"""The messages about copies."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from ...errors import ContentInvalid, SchemaMismatch
+from ...wire.v1.content_pb2 import CopiesQuery, CopiesReport, CopiesRequest, WantedCopy
+from .._cid import Cid
+from ._model import PARTS, Ask, Item, Kept, Report, Want
+
+QUERY: str = CopiesQuery.DESCRIPTOR.full_name
+REPORT: str = CopiesReport.DESCRIPTOR.full_name
+REQUEST: str = CopiesRequest.DESCRIPTOR.full_name
+MOST_KEYS = 1 << 17
+MOST_COPIES = 1024
+MOST_READERS = 256
+MOST_REPLICAS = 1000
+M = TypeVar("M", bound=Message)
+
+
+def encode_ask(ask: Ask, store: str) -> CopiesQuery:
+    """A question, as a node of `store` asks it."""
+    return CopiesQuery(number=ask.number, store=store, keys=ask.keys)
+
+
+def decode_ask(payload: bytes) -> tuple[int, str, tuple[int, ...]]:
+    """A question's number, the asker's store, and the keys. Raises `SchemaMismatch`."""
+    wire = _read(CopiesQuery, payload)
+    _check(0 < len(wire.store) <= 64 and len(wire.keys) <= MOST_KEYS, wire)
+    return wire.number, wire.store, tuple(wire.keys)
+
+
+def encode_report(report: Report) -> CopiesReport:
+    """What a store keeps."""
+    return CopiesReport(
+        number=report.number, store=report.store, kept=bytes(report.kept), sums=report.sums, room=report.room
+    )
+
+
+def decode_report(payload: bytes) -> Report:
+    """What a store keeps. Raises `SchemaMismatch`."""
+    wire = _read(CopiesReport, payload)
+    kept = wire.kept
+    _check(0 < len(wire.store) <= 64 and len(wire.sums) in (0, PARTS) and max(kept, default=0) <= max(Kept), wire)
+    return Report(wire.number, wire.store, tuple(map(Kept, kept)), tuple(wire.sums), wire.room)
+
+
+def encode_want(want: Want) -> CopiesRequest:
+    """Asks for copies."""
+    copies = [
+        WantedCopy(
+            root=item.root.to_bytes(),
+            readers=item.readers,
+            group=item.group,
+            replicas=item.replicas,
+            size=item.size,
+            owner=item.owner,
+        )
+        for item in want.items
+    ]
+    return CopiesRequest(number=want.number, copies=copies)
+
+
+def decode_want(payload: bytes) -> tuple[int, tuple[Item, ...]]:
+    """The number of a request, and the copies it asks for. Raises `SchemaMismatch`."""
+    wire = _read(CopiesRequest, payload)
+    _check(len(wire.copies) <= MOST_COPIES, wire)
+    return wire.number, tuple(_item(copy) for copy in wire.copies)
+
+
+def _item(copy: WantedCopy) -> Item:
+    _check(len(copy.readers) <= MOST_READERS and copy.replicas <= MOST_REPLICAS and len(copy.owner) <= 64, copy)
+    _check(not any("\n" in reader for reader in copy.readers), copy)
+    try:
+        root = Cid.read(copy.root)[0]
+    except ContentInvalid as error:
+        raise SchemaMismatch(str(error)) from None
+    return Item(root, tuple(sorted(copy.readers)), copy.group, copy.replicas, copy.size, copy.owner)
+
+
+def _read(kind: type[M], payload: bytes) -> M:
+    try:
+        return kind.FromString(payload)
+    except DecodeError as error:
+        raise SchemaMismatch(f"not a {kind.DESCRIPTOR.full_name}: {error}") from None
+
+
+def _check(right: bool, wire: Message) -> None:
+    if not right:
+        raise SchemaMismatch(f"a {wire.DESCRIPTOR.full_name} with values that no node sends")

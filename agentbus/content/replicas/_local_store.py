@@ -1,0 +1,165 @@
+"""Copies in the own store. All methods block: call them in threads.
+
+A copy is a tree of its own kind: pinned, and in a realm whose name ends in ``/copies``, as no real one does. Its name
+is the id of the store whose user wants it. So what this store's user pins, and what is kept for others, never mix. If
+the user unpins a copy itself, as ``agentbus content unpin`` does, this store takes it no more, and another one has to.
+
+Nodes give others only what is in a tree of the real realm. A fetched copy has such a tree, too; a collection may remove
+that, but not the blocks, and the next look makes it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from os import scandir
+from pathlib import Path
+
+from ...errors import ContentInvalid, ContentNotFound
+from .._cid import RAW, Cid
+from .._dag import links
+from ..store import BlockStore, Tree
+from ._model import Changes, Item, Kept
+
+COPIES = "/copies"
+AT_ONCE = 256
+"""Blocks that are added to a tree together."""
+SPARE = 10
+"""This part of a store is left to its own user."""
+REST = 200
+"""A look at all trees is followed by a rest of so many times its duration."""
+
+
+class Shelf:
+    """The copies of one realm in a store.
+
+    Args:
+        now: seconds, of the event loop: virtual in a simulation.
+
+    Attributes:
+        store: its id.
+    """
+
+    def __init__(self, store: BlockStore, realm: str, now: Callable[[], float]) -> None:
+        self._now = now
+        self.store = store.id
+        self._store = store
+        self._realm = realm
+        self._seen: list[tuple[str, int, int]] = []
+        self._rests_until = 0.0
+        self._items: dict[int, tuple[Item, Kept]] = {}
+        self._unwanted: set[int] = set()
+
+    def look(self, *, soon: bool = False) -> Changes | None:
+        """What has changed since the last look; None if nothing was written, or the last look took long. That
+        does not matter with `soon`."""
+        state = _state(self._store.folder)
+        began = self._now()
+        if state == self._seen or (began < self._rests_until and not soon):
+            return None
+        before, self._items = self._items, self._look()
+        self._seen = state
+        ended = self._now()
+        self._rests_until = ended + REST * (ended - began)
+        new = tuple(entry for key, entry in self._items.items() if before.get(key) != entry)
+        usage = self._store.usage()
+        room = 0 if self._store.read_only else usage.limit - usage.limit // SPARE - usage.pinned
+        return Changes(new, tuple(before.keys() - self._items.keys()), room, frozenset(self._unwanted))
+
+    def _look(self) -> dict[int, tuple[Item, Kept]]:
+        items: dict[int, tuple[Item, Kept]] = {}
+        self._unwanted.clear()
+        copies = {_terms(tree): tree for tree in self._store.trees(realm=self._realm + COPIES) if tree.complete}
+        given: set[object] = set()
+        for tree in self._store.trees(realm=self._realm):
+            if tree.complete and (copies or tree.replicas > 1):
+                given.add(_terms(tree))
+                if tree.pinned and tree.replicas > 1:
+                    item = replace(self._item(tree), owner=self._store.id)
+                    items[item.key] = item, Kept.OWN
+        for terms, tree in copies.items():
+            item = self._item(tree)
+            if not tree.pinned:
+                self._unwanted.add(item.key)
+            elif terms in given or self._give(tree):
+                items.setdefault(item.key, (item, Kept.COPY))
+        self._unwanted |= {self._item(tree).key for tree in self._store.withdrawn()} - items.keys()
+        return items
+
+    def _give(self, copy: Tree) -> bool:
+        """Lets nodes give a copy to others again. Returns False if it is damaged: then it is kept no more."""
+        try:
+            self._add(replace(copy, id=0, realm=self._realm, pinned=False, replicas=1, name=""))
+        except (ContentNotFound, ContentInvalid):
+            self._store.drop(copy.id)
+            return False
+        return True
+
+    def _item(self, tree: Tree) -> Item:
+        assert tree.root is not None
+        return Item(tree.root, tree.readers, tree.group, tree.replicas, tree.size, tree.name)
+
+    def keep(self, item: Item) -> Kept:
+        """Keeps a copy of which all blocks are here, under the terms under which they came. Returns how the store keeps
+        it now: its own user may have added it, too.
+
+        Raises:
+            ContentNotFound: something is missing, or came for other readers.
+        """
+        for tree in self._store.trees(root=item.root, realm=self._realm):
+            if tree.complete and (tree.readers, tree.group) == (item.readers, item.group):
+                kept = replace(tree, id=0, realm=self._realm + COPIES, public=False, pinned=True, expires_us=0)
+                self._add(replace(kept, replicas=item.replicas, name=item.owner))
+                how = self._items.get(item.key, (item, Kept.COPY))[1]
+                if how is Kept.COPY:
+                    self._items[item.key] = item, how
+                return how
+        raise ContentNotFound(f"{item.root} is not here for the readers that it is to be kept for")
+
+    def release(self, item: Item) -> None:
+        """Keeps a copy no more: its blocks go when room is needed."""
+        for tree in self._store.trees(root=item.root, realm=self._realm + COPIES):
+            if (tree.readers, tree.group) == (item.readers, item.group):
+                self._store.drop(tree.id)
+
+    def _add(self, tree: Tree) -> None:
+        """Adds a tree of blocks that are here."""
+        assert tree.root is not None
+        number = self._store.begin(tree)
+        try:
+            self._add_blocks(number, tree.root)
+        except (ContentNotFound, ContentInvalid):
+            self._store.drop(number)
+            raise
+        self._store.finish(number, tree.root, tree.size)
+
+    def _add_blocks(self, number: int, root: Cid) -> None:
+        left, seen = [root], {root}
+        while left:
+            some = left[-AT_ONCE:]
+            del left[-AT_ONCE:]
+            if not all(self._store.keep(number, some)):
+                raise ContentNotFound(f"blocks of {root} are missing")
+            for cid in some:
+                for below in self._below(cid):
+                    if below not in seen:
+                        seen.add(below)
+                        left.append(below)
+
+    def _below(self, cid: Cid) -> Iterator[Cid]:
+        if cid.codec != RAW:
+            data = self._store.get(cid)
+            if data is None:
+                raise ContentNotFound(f"the block {cid} is damaged")
+            yield from (link.cid for link in links(cid, data))
+
+
+def _terms(tree: Tree) -> tuple[Cid | None, tuple[str, ...], str]:
+    return tree.root, tree.readers, tree.group
+
+
+def _state(folder: Path) -> list[tuple[str, int, int]]:
+    """Changes whenever something was written to the store."""
+    with scandir(folder) as entries:
+        files = [(entry.name, entry.stat()) for entry in entries if entry.is_file() and not entry.name.endswith("-shm")]
+    return sorted((name, state.st_mtime_ns, state.st_size) for name, state in files)

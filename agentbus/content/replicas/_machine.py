@@ -1,0 +1,243 @@
+"""Looks after the copies of the content that one store keeps: what to ask, and what to have done. Pure.
+
+A round begins with one small question to all nodes. Each answers with its store's sums. Where these have changed, one
+node of that store is asked for the keys they stand for. So as long as nothing changes, ten thousand items cost as
+little as one. Then `Decisions` says what to do about items with too few copies, or too many.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+
+from .._cid import Cid
+from ._local_inventory import Holdings
+from ._model import PARTS, Ask, Effect, Item, Kept, Report, Want
+from ._pending_queries import Question, Questions
+from ._remote_inventory import Stores
+from ._replication_decisions import TURN_S, Decisions, Order
+
+ROUND_S = 30.0
+"""Seconds between two rounds."""
+NODE_S = 0.25
+"""Seconds by which each other node makes that longer in large realms."""
+SOON_S = 2.0
+"""Seconds until the next round after something has changed."""
+ANSWER_S = 1.0
+"""Seconds that others have for an answer."""
+KEYS = 2048
+"""Keys in a question."""
+AT_ONCE = 32
+"""Items that are decided in one go. So a request for copies also fits into a message when each has many readers."""
+
+
+class Copies:
+    """One node's.
+
+    Args:
+        own: what its store keeps.
+        inbox: the node's.
+        allowed: whether the node of an inbox may read an item.
+        chance: returns a random number from 0 to 1.
+        now: seconds.
+
+    Attributes:
+        due: when `tick` has something to do.
+    """
+
+    def __init__(
+        self,
+        own: Holdings,
+        inbox: str,
+        *,
+        allowed: Callable[[str, Item], bool],
+        chance: Callable[[], float],
+        now: float,
+    ) -> None:
+        self.own = own
+        self.due = now
+        self._inbox = inbox
+        self._chance = chance
+        self._stores = Stores(own.store, allowed)
+        self._decisions = Decisions(own.store, self._stores)
+        self._fresh: dict[int, None] = {}
+        self._questions = Questions()
+        self._round_s = now
+        self._ends_s = 0.0
+        self._yields_s = 0.0
+        self._comparing = self._sure = False
+        self._left: deque[int] = deque()
+
+    def keep(self, item: Item, kept: Kept, now: float) -> None:
+        """The own store keeps something, newly or in another way than before."""
+        key = item.key
+        if key not in self.own.items:
+            self._stores.kept[key] = {}
+            self._fresh[key] = None
+            self.hurry(now)
+        self.own.keep(item, kept)
+        self._stores.kept[key][self.own.store] = kept
+        self._stores.changed[key] = None
+
+    def lose(self, key: int) -> None:
+        """The own store keeps something no more."""
+        self.own.lose(key)
+        self._stores.kept.pop(key, None)
+        self._fresh.pop(key, None)
+        self._decisions.forget(key)
+
+    def count(self, root: Cid) -> tuple[int, int]:
+        """How many stores are known to keep some content of the own store, and how many are to. If it is there under
+        several terms: those of which most copies are missing."""
+        counts = [
+            (sum(kept is not Kept.COMING for kept in self._stores.kept[item.key].values()), item.replicas)
+            for item in self.own.items.values()
+            if item.root == root
+        ]
+        return min(counts, key=lambda count: count[0] - count[1], default=(0, 0))
+
+    # -- messages --------------------------------------------------------------------------------------------------
+
+    def asked(self, inbox: str, store: str, keys: Iterable[int], now: float) -> None:
+        """Another node asks all. It keeps what it asks for."""
+        if store == self.own.store:
+            if inbox < self._inbox:  # one node of a store is enough
+                self._yields_s = now + 2.5 * self._interval
+            return
+        if store not in self._stores:
+            self.hurry(now)
+        self._stores.hear(store, inbox)
+        for key in keys:
+            if store not in self._stores.kept.get(key, ()):
+                self._stores.note(key, store, Kept.COPY, now)
+
+    def changed(self, gone: str, now: float) -> None:
+        """A node has come, or that of the inbox `gone` has gone."""
+        self._stores.lose(gone)
+        self.hurry(now, all_nodes=True)
+
+    def reported(self, inbox: str, report: Report, now: float) -> None:
+        """A node has answered."""
+        if report.store == self.own.store:
+            return
+        question = self._questions.answered(report)
+        store = self._stores.take(inbox, report)
+        if question is None or (not question.store and inbox != store.first):
+            return
+        for key, kept in zip(question.keys, report.kept, strict=True):
+            self._stores.note(key, report.store, kept, now)
+            if question.wants:
+                store.compared[key % PARTS] = None
+                if not kept:  # another one has to be asked
+                    self._left.append(key)
+                    self.due = now
+        for part in question.parts:
+            store.compared[part] = store.sums[part]
+        if self._comparing and not self._questions.comparing:
+            self.due = now
+
+    # -- time ------------------------------------------------------------------------------------------------------
+
+    @property
+    def _interval(self) -> float:
+        return max(ROUND_S, NODE_S * self._stores.nodes)
+
+    def hurry(self, now: float, *, all_nodes: bool = False) -> None:
+        """Something has changed: begins a round soon, with `all_nodes` also if another node of the store does that."""
+        if all_nodes:
+            self._yields_s = 0.0
+        self._round_s = min(self._round_s, now + SOON_S * self._chance())
+        self.due = min(self.due, self._round_s)
+
+    def tick(self, now: float) -> list[Effect]:
+        """Does what is due."""
+        effects: list[Effect] = []
+        for question in self._questions.expired(now):
+            for key in question.keys if question.wants else ():
+                self._stores.note(key, question.store, Kept.NOT, now)
+                self._left.append(key)
+        if self._ends_s and now >= self._ends_s:
+            effects += self._compare(now)
+        elif not self._ends_s and now >= self._round_s:
+            effects += self._begin(now)
+        if self._comparing and not self._questions.comparing:
+            self._comparing = False
+            self._sure = self._sure and not any(store.differing() for store in self._stores)
+            self._left.extend(self._doubtful())
+        effects += self._decide(now)
+        self.due = now if self._left else min(self._ends_s or self._round_s, self._questions.until)
+        return effects
+
+    def _doubtful(self) -> Iterable[int]:
+        """The keys of all items for which there may be something to do."""
+        stores = self._stores
+        came, stores.came = stores.came, set()
+        changed, stores.changed = stores.changed, {}
+        changed.update(dict.fromkeys(self._decisions.open))
+        if came:  # perhaps the owner is back, and has let something go meanwhile
+            changed.update(dict.fromkeys(key for key, item in self.own.items.items() if item.owner in came))
+        return changed
+
+    def _begin(self, now: float) -> list[Effect]:
+        self._round_s = now + self._interval * (0.9 + 0.2 * self._chance())
+        if not self.own.items or now < self._yields_s:
+            return []
+        keys = tuple(self._fresh)[:KEYS]
+        for key in keys:
+            del self._fresh[key]
+        self._stores.ask()
+        self._ends_s = now + ANSWER_S
+        return [Ask(self._questions.add(Question(keys, self._ends_s)), keys)]
+
+    def _compare(self, now: float) -> list[Effect]:
+        """All have had the time to answer: asks those whose stores have changed what they keep."""
+        self._ends_s = 0.0
+        self._comparing = True
+        self._sure = not self._stores.miss(now)
+        if self._fresh or not self._sure:
+            self._round_s = now + SOON_S
+        differing = [store for store in self._stores if store.differing()]
+        parts: list[list[int]] = [[] for _ in range(PARTS)]
+        for key in self.own.items if differing else ():
+            parts[key % PARTS].append(key)
+        asked: list[Effect] = []
+        for store in differing:
+            keys: list[int] = []
+            covered: list[int] = []
+            for part in store.differing():
+                if keys and len(keys) + len(parts[part]) > KEYS:
+                    asked.append(self._ask_one(now, store.id, store.first, keys, covered))
+                    keys, covered = [], []
+                keys += parts[part]
+                covered.append(part)
+            if keys:
+                asked.append(self._ask_one(now, store.id, store.first, keys, covered))
+            for part in () if keys else covered:
+                store.compared[part] = store.sums[part]
+        return asked
+
+    def _ask_one(self, now: float, store: str, inbox: str, keys: list[int], parts: list[int]) -> Ask:
+        question = Question(tuple(keys), now + ANSWER_S, store, tuple(parts))
+        return Ask(self._questions.add(question), question.keys, inbox)
+
+    def _decide(self, now: float) -> list[Effect]:
+        effects: list[Effect] = []
+        wanted: dict[tuple[str, str], list[Item]] = {}
+        self._decisions.waits = False
+        for _ in range(min(AT_ONCE, len(self._left))):
+            item = self.own.items.get(self._left.popleft())
+            for decision in self._decisions.decide(item, now, sure=self._sure) if item else ():
+                if isinstance(decision, Order):
+                    for store, inbox in decision.inboxes.items():
+                        wanted.setdefault((store, inbox), []).append(decision.item)
+                        if store not in self._stores.kept[decision.item.key]:
+                            self._stores.note(decision.item.key, store, Kept.COMING, now)
+                else:
+                    effects.append(decision)
+        if self._decisions.waits:
+            self._round_s = min(self._round_s, now + TURN_S)
+        for (store, inbox), items in wanted.items():
+            keys = tuple(item.key for item in items)
+            number = self._questions.add(Question(keys, now + TURN_S, store, wants=True))
+            effects.append(Want(number, inbox, tuple(items)))
+        return effects

@@ -1,0 +1,158 @@
+"""The messages about copies on the bus."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Protocol
+
+from google.protobuf.message import Message
+
+from ...errors import AgentBusError, SchemaMismatch
+from ...faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_LEFT, PEER_EVENT_KIND_SUSPECTED, PeerEvent
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
+from ...transports.transport import Subscription
+from ._codec import (
+    QUERY,
+    REPORT,
+    REQUEST,
+    decode_ask,
+    decode_report,
+    decode_want,
+    encode_ask,
+    encode_report,
+    encode_want,
+)
+from ._model import Ask, Report, Want
+
+PEER_EVENT: str = PeerEvent.DESCRIPTOR.full_name
+SENDERS = 10_000
+"""Nodes of which the last message is remembered."""
+
+
+class Listener(Protocol):
+    """What hears them. `inbox` is always the sender's."""
+
+    def asked(self, inbox: str, ask: Ask, store: str) -> None:
+        """A node of a store asks. Without `Ask.inbox`, it asks all."""
+        ...
+
+    def reported(self, inbox: str, report: Report) -> None:
+        """A node answers."""
+        ...
+
+    def wanted(self, want: Want) -> None:
+        """A node wants copies; `Want.inbox` is its own."""
+        ...
+
+    def changed(self, gone: str) -> None:
+        """A node has come, or that of the inbox `gone` has gone, as `Membership` says."""
+        ...
+
+
+class Talk:
+    """One node's.
+
+    Args:
+        port: the node's.
+        listener: is told what others say.
+    """
+
+    def __init__(self, port: Port, listener: Listener) -> None:
+        self._port = port
+        self._bus = port.bus
+        self._listener = listener
+        self._senders: dict[str, Inbound] = {}
+        self._subscriptions: list[Subscription] = []
+
+    def open(self) -> None:
+        """Begins to listen. Call it once the bus is open."""
+        bus, subjects = self._bus, self._bus.subjects
+        self._subscriptions = [
+            bus.listen(subjects.all(QUERY), self.asked_all, QUERY),
+            # A queue of its own: a guard takes what it has verified for one listener for a replay at the next.
+            bus.listen(subjects.event(PEER_EVENT, bus.node), self._changed, PEER_EVENT, "replicas"),
+        ]
+        bus.hear(QUERY, self._asked)
+        bus.hear(REPORT, self._reported)
+        bus.hear(REQUEST, self._requested)
+
+    def close(self) -> None:
+        """Listens no more."""
+        for subscription in self._subscriptions:
+            subscription.unsubscribe()
+
+    def last(self, inbox: str) -> Inbound | None:
+        """The last message of a node."""
+        return self._senders.get(inbox)
+
+    # -- out -------------------------------------------------------------------------------------------------------
+
+    def ask(self, ask: Ask, store: str) -> None:
+        """Sends a question, as a node of `store`."""
+        self._send(ask.inbox or self._bus.subjects.all(QUERY), encode_ask(ask, store))
+
+    def want(self, want: Want) -> None:
+        """Asks for copies."""
+        self._send(want.inbox, encode_want(want))
+
+    def report(self, inbox: str, report: Report) -> None:
+        """Answers."""
+        self._send(inbox, encode_report(report))
+
+    def _send(self, subject: str, message: Message) -> None:
+        with suppress(AgentBusError):  # there is no link: it counts as not answered
+            self._port.notify(subject, message, _nobody)
+
+    # -- in --------------------------------------------------------------------------------------------------------
+
+    def _is_heard(self, inbound: Inbound) -> bool:
+        """Whether it comes from another node, which has signed it if nodes here do."""
+        inbox = inbound.inbox
+        if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox:
+            return False
+        if self._bus.guard is not None and inbound.opened is None:
+            return False
+        self._senders.pop(inbox, None)
+        if len(self._senders) >= SENDERS:
+            del self._senders[next(iter(self._senders))]
+        self._senders[inbox] = inbound
+        return True
+
+    def asked_all(self, inbound: Inbound) -> None:
+        """Takes a question to all nodes."""
+        try:
+            self._take(inbound, "")
+        except SchemaMismatch as error:
+            self._bus.refuse(inbound.subject, error)
+
+    def _asked(self, inbound: Inbound) -> None:
+        self._take(inbound, self._bus.inbox)
+
+    def _take(self, inbound: Inbound, to: str) -> None:
+        if self._is_heard(inbound):
+            for payload in inbound.frame.payloads:
+                number, store, keys = decode_ask(payload)
+                self._listener.asked(inbound.inbox, Ask(number, keys, to), store)
+
+    def _reported(self, inbound: Inbound) -> None:
+        if self._is_heard(inbound):
+            for payload in inbound.frame.payloads:
+                self._listener.reported(inbound.inbox, decode_report(payload))
+
+    def _requested(self, inbound: Inbound) -> None:
+        if self._is_heard(inbound):
+            for payload in inbound.frame.payloads:
+                number, items = decode_want(payload)
+                self._listener.wanted(Want(number, inbound.inbox, items))
+
+    def _changed(self, inbound: Inbound) -> None:
+        for payload in inbound.frame.payloads:
+            event = PeerEvent.FromString(payload)
+            if event.kind != PEER_EVENT_KIND_SUSPECTED:
+                gone = event.kind in (PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_LEFT)
+                self._listener.changed(self._bus.inbox_of(event.node, event.epoch) if gone else "")
+
+
+def _nobody() -> None:
+    """The node has gone, or there is no other."""

@@ -1,0 +1,269 @@
+"""One node's part in the keeping of copies: it has them made for its own store, and keeps those of others."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any
+
+from ...errors import AgentBusError, Closed, ContentNotFound
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
+from ...observability.loggers import get_logger
+from .._cid import Cid
+from ..store import BlockStore, Tree
+from ..transfer import Exchange
+from ._copy_fetcher import Copying
+from ._local_inventory import Holdings
+from ._machine import Copies
+from ._model import Adopt, Ask, Effect, Item, Lacking, Report, Want
+from ._protocol import Talk
+from ._store_sync import Keeping
+
+LOOK_S = 5.0
+"""Seconds between two looks whether the store has changed."""
+TURN_S = 0.01
+"""Seconds for other work between two steps of a long one."""
+Progress = Callable[[int, int], None]
+EARLY = 1024
+"""Messages that may wait for the first look into the store."""
+
+
+class _Waiting:
+    """Somebody waits for the copies of some content."""
+
+    def __init__(self, root: Cid, progress: Progress | None) -> None:
+        self._root = root
+        self._progress = progress
+        self._told = (0, 0)
+
+    def has_enough(self, copies: Copies) -> bool:
+        count = copies.count(self._root)
+        if count != self._told and self._progress is not None:
+            self._progress(*count)
+        self._told = count
+        return count[0] >= count[1]
+
+
+class Replicas:
+    """One for each node.
+
+    Content that was added with ``replicas=3`` is kept in three stores, as long as so many are there. `put` returns when
+    it is in the own store; `enough` waits for the others. If there are too few stores, that is logged once, and copies
+    are made when more come. Where the node hosts a `Membership`, a loss is noticed at once, else within a minute.
+
+    A copy stays until the owner has unpinned the content, and ten minutes more. A store takes copies until a tenth of
+    its room is left. Content with ``readers`` is copied only to nodes that are among them, for a copy is readable
+    there. Content of a group is encrypted, so any node may keep it. No copy is public, whatever the original is.
+
+    Args:
+        port: the node's.
+        store: opens the store. Called in threads.
+        exchange: fetches copies.
+        allowed: whether the sender of a message may read content that is in these trees.
+        used: whether the store has ever had anything.
+    """
+
+    def __init__(
+        self,
+        port: Port,
+        store: Callable[[], BlockStore],
+        exchange: Exchange,
+        *,
+        allowed: Callable[[Inbound, Sequence[Tree]], bool],
+        used: Callable[[], bool],
+    ) -> None:
+        self._bus = port.bus
+        self._name = port.source
+        self._realm = port.bus.subjects.realm
+        self._allowed = allowed
+        self._used = used
+        self._talk = Talk(port, self)
+        self._copying = Copying(exchange, port, self._came, self._failed)
+        self._log = get_logger("agentbus", realm=self._realm, node=port.bus.node)
+        self._told = False
+        self._keeping = Keeping(store, self._realm, self._made)
+        self._early: list[Callable[[], None]] = []
+        self._waiting: dict[asyncio.Future[None], _Waiting] = {}
+        self._tasks: set[asyncio.Task[object]] = set()
+        self._looks: asyncio.TimerHandle | None = None
+        self._ticks: asyncio.TimerHandle | None = None
+
+    # -- life ------------------------------------------------------------------------------------------------------
+
+    def open(self) -> None:
+        """Begins to answer others, and to look after copies. Call it once the bus is open."""
+        self._talk.open()
+        self._looks = self._bus.loop.call_later(LOOK_S, self._look_again)
+
+    async def end(self) -> None:
+        """Answers no more, and ends what is being fetched."""
+        self._talk.close()
+        for timer in (self._looks, self._ticks):
+            if timer is not None:
+                timer.cancel()
+        for waits in [waits for waits in self._waiting if not waits.done()]:
+            waits.set_exception(Closed("the node was stopped while it waited for copies"))
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(list(self._tasks))
+        await self._copying.end()
+
+    async def enough(self, root: Cid, progress: Progress | None = None) -> None:
+        """Returns when as many stores keep some content as `put` was told. `progress` is called with what `count` says
+        whenever that has changed. Raises `ContentNotFound` if it is not pinned here with ``replicas=2`` or more."""
+        await self._look(soon=True)
+        if self._copies is None or not self.count(root)[1]:
+            raise ContentNotFound(f"{root} is not in this store with replicas=2 or more: add it again")
+        waits: asyncio.Future[None] = self._bus.loop.create_future()
+        self._waiting[waits] = _Waiting(root, progress)
+        try:
+            self._copies.hurry(self._bus.loop.time(), all_nodes=True)
+            self._tick()
+            await waits
+        finally:
+            del self._waiting[waits]
+
+    def count(self, root: Cid) -> tuple[int, int]:
+        """How many stores keep some content, and how many are to; zeros if that is not known."""
+        return (0, 0) if self._copies is None else self._copies.count(root)
+
+    # -- the store -------------------------------------------------------------------------------------------------
+
+    @property
+    def _copies(self) -> Copies | None:
+        return self._keeping.copies
+
+    def _begin(self, work: Coroutine[Any, Any, object]) -> None:
+        task = self._bus.loop.create_task(work, name=f"{self._name}: content: look after copies")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _look_again(self) -> None:
+        self._looks = self._bus.loop.call_later(LOOK_S, self._look_again)
+        if self._waiting and self._copies is not None:
+            self._copies.hurry(self._bus.loop.time(), all_nodes=True)
+        if self._used() and not self._keeping.busy:
+            self._begin(self._look())
+
+    async def _look(self, *, soon: bool = False) -> None:
+        """Looks what the store keeps."""
+        if await self._try(self._keeping.look(soon=soon)):
+            early, self._early = self._early, []
+            for take in early:
+                take()
+
+    async def _try(self, work: Coroutine[Any, Any, None]) -> bool:
+        """Does something with the store. Returns whether that went well."""
+        try:
+            await work
+        except (AgentBusError, OSError) as error:
+            self._log.debug("can't look after copies", why=str(error))
+            return False
+        self._tick()
+        return True
+
+    def _made(self, own: Holdings) -> Copies:
+        now = self._bus.loop.time()
+        return Copies(own, self._bus.inbox, allowed=self._may_read, chance=random.random, now=now)
+
+    def _may_read(self, inbox: str, item: Item) -> bool:
+        if not item.readers:
+            return True
+        sender = self._talk.last(inbox)
+        tree = Tree(root=item.root, realm=self._realm, readers=item.readers, group=item.group)
+        return sender is not None and self._allowed(sender, [tree])
+
+    async def _came(self, item: Item) -> None:
+        await self._keeping.keep(item)
+        self._tick()
+
+    def _failed(self, item: Item, error: Exception) -> None:
+        self._log.debug("no copy", cid=str(item.root), why=str(error))
+        if self._copies is not None:
+            self._copies.own.failed(item)
+
+    # -- messages --------------------------------------------------------------------------------------------------
+
+    def _later(self, take: Callable[[], None]) -> None:
+        """Does something after the first look into the store."""
+        if len(self._early) < EARLY:
+            self._early.append(take)
+        if not self._keeping.busy:
+            self._begin(self._look())
+
+    def heard(self, inbound: Inbound) -> None:
+        """Takes a question that came before `open`."""
+        self._talk.asked_all(inbound)
+
+    def asked(self, inbox: str, ask: Ask, store: str) -> None:
+        """A node asks what this store keeps."""
+        if self._copies is None:
+            self._later(partial(self.asked, inbox, ask, store))
+            return
+        if not ask.inbox:
+            self._copies.asked(inbox, store, ask.keys, self._bus.loop.time())
+        self._talk.report(inbox, self._copies.own.report(ask.number, ask.keys))
+        self._tick()
+
+    def reported(self, inbox: str, report: Report) -> None:
+        """A node has answered."""
+        if self._copies is not None:
+            self._copies.reported(inbox, report, self._bus.loop.time())
+            self._tick()
+
+    def wanted(self, want: Want) -> None:
+        """A node wants copies in this store."""
+        if self._copies is None:
+            self._later(partial(self.wanted, want))
+            return
+        own = self._copies.own
+        fetched, raised = own.wanted(want.items)
+        self._talk.report(want.inbox, own.report(want.number, [item.key for item in want.items]))
+        self._copying.fetch(fetched)
+        for item in raised:
+            self._begin(self._try(self._keeping.keep(item)))
+
+    def changed(self, gone: str) -> None:
+        """A node has come or gone."""
+        if self._copies is not None:
+            self._copies.changed(gone, self._bus.loop.time())
+            self._tick()
+
+    # -- doing -----------------------------------------------------------------------------------------------------
+
+    def _tick(self) -> None:
+        """Does what is due."""
+        copies, loop = self._copies, self._bus.loop
+        if copies is None:
+            return
+        if self._ticks is not None:
+            self._ticks.cancel()
+        if copies.due <= loop.time():
+            for effect in copies.tick(loop.time()):
+                self._do(effect, copies.own.store)
+        for waits, waiting in self._waiting.items():
+            if not waits.done() and waiting.has_enough(copies):
+                waits.set_result(None)
+        self._ticks = loop.call_at(max(copies.due, loop.time() + TURN_S), self._tick)
+
+    def _do(self, effect: Effect, store: str) -> None:
+        if isinstance(effect, Ask):
+            self._talk.ask(effect, store)
+        elif isinstance(effect, Want):
+            self._talk.want(effect)
+        elif isinstance(effect, Adopt):
+            self._begin(self._try(self._keeping.keep(effect.item)))
+        elif not isinstance(effect, Lacking):
+            self._begin(self._try(self._keeping.release(effect.item)))
+        elif not self._told:
+            self._told = True
+            self._log.warning(
+                "too few nodes with a store of their own: more copies are made when others come",
+                cid=str(effect.item.root),
+                copies=effect.copies,
+                wanted=effect.item.replicas,
+            )

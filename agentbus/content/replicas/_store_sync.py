@@ -1,0 +1,78 @@
+"""Brings what is in the own store to the machine that looks after it, and carries out what that decides."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ..store import BlockStore
+from ._local_inventory import Holdings
+from ._local_store import Shelf
+from ._machine import Copies
+from ._model import Changes, Item, Kept
+
+SLICE = 200
+"""Items that are taken over in one go, so that other work is not held up."""
+
+
+class Keeping:
+    """One node's. Every method works in threads, one at a time, and raises what the store raises.
+
+    Args:
+        store: opens the store.
+        realm: whose copies.
+        make: makes the machine, once it is known which store this is.
+
+    Attributes:
+        copies: the machine; None before the first look.
+    """
+
+    def __init__(self, store: Callable[[], BlockStore], realm: str, make: Callable[[Holdings], Copies]) -> None:
+        self.copies: Copies | None = None
+        self._store = store
+        self._realm = realm
+        self._make = make
+        self._shelf: Shelf | None = None
+        self._lock = asyncio.Lock()
+        self._loop = asyncio.get_running_loop()
+
+    @property
+    def busy(self) -> bool:
+        """Whether it is at work."""
+        return self._lock.locked()
+
+    async def look(self, *, soon: bool = False) -> None:
+        """Looks what the store keeps; see `Shelf.look`."""
+        async with self._lock:
+            if self._shelf is None:
+                store = await asyncio.to_thread(self._store)
+                self._shelf = Shelf(store, self._realm, self._loop.time)
+            changes = await asyncio.to_thread(self._shelf.look, soon=soon)
+            if self.copies is None:
+                self.copies = self._make(Holdings(self._shelf.store))
+            if changes is not None:
+                await self._take(changes, self.copies)
+
+    async def _take(self, changes: Changes, copies: Copies) -> None:
+        copies.own.measure(changes.room, changes.unwanted)
+        for key in changes.gone:
+            copies.lose(key)
+        for count, (item, kept) in enumerate(changes.now, 1):
+            copies.keep(item, kept, self._loop.time())
+            if not count % SLICE:
+                await asyncio.sleep(0)
+
+    async def keep(self, item: Item) -> None:
+        """A copy has come, or is kept for another owner."""
+        async with self._lock:
+            if self._shelf is not None and self.copies is not None:
+                kept = await asyncio.to_thread(self._shelf.keep, item)
+                if kept is Kept.COPY:
+                    self.copies.keep(item, kept, self._loop.time())
+
+    async def release(self, item: Item) -> None:
+        """Keeps a copy no more."""
+        async with self._lock:
+            if self._shelf is not None:
+                await asyncio.to_thread(self._shelf.release, item)
+        await self.look(soon=True)

@@ -1,0 +1,306 @@
+"""The files that hold the blocks' bytes, one after the other and nothing else: the index says where each one is.
+
+A segment is only appended to, by whoever holds its lock, and deleted as a whole. So a reader that has opened it keeps
+what it reads, whatever is collected meanwhile. Bytes beyond the length that the index knows are cut off only if the
+segment's manifest says that they were never committed.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import secrets
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from threading import Lock
+from typing import NamedTuple
+
+from ...errors import ContentFailed, ContentStoreFull
+from .._cid import Buffer
+from . import _manifests
+from ._host import free_space, give_to_owner
+
+FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+"""What a system says when a disk, a quota or a file has no room."""
+
+
+class Place(NamedTuple):
+    """Where a block is."""
+
+    segment: int
+    offset: int
+    length: int
+
+
+class Descriptor(int):
+    """A file descriptor that is closed when nobody refers to this object any more."""
+
+    def __del__(self) -> None:
+        with suppress(OSError):
+            os.close(self)
+
+    def read(self, place: Place) -> bytes | None:
+        """A block's bytes; fewer if the file ends before. None: the disk can't read them now."""
+        try:
+            return os.pread(self, place.length, place.offset)
+        except OSError:
+            return None
+
+
+class Segment:
+    """A segment that this process may write, until `release`."""
+
+    def __init__(self, number: int, descriptor: Descriptor, manifest: Descriptor) -> None:
+        self.number = number
+        self.start = self.end = 0  # `start`: where the uncommitted bytes start
+        self._manifest = _manifests.Manifest(manifest)
+        self._descriptor = descriptor
+        self._syncing = Lock()
+        self._lost: OSError | None = None
+
+    def append(self, digest: bytes, data: Buffer) -> Place:
+        """Adds a block, whole or not at all. Raises `OSError`."""
+        view = memoryview(data).cast("B")
+        place = Place(self.number, self.end, len(view))
+        at = self.end
+        if at == self.start:
+            self._manifest.set_pending(at)
+        try:
+            while view:
+                written = os.pwrite(self._descriptor, view, at)
+                view, at = view[written:], at + written
+        except OSError:
+            self.cut(self.end)
+            raise
+        self.end = at
+        self._manifest.add(digest, place.offset, place.length)
+        return place
+
+    def list_blocks(self) -> None:
+        """Enters the new blocks into the manifest, before the index learns of them. Raises `OSError`."""
+        self._manifest.flush()
+
+    def committed(self) -> None:
+        """The index knows all of it."""
+        self.start = self.end
+        with suppress(OSError):  # the note no longer matches the index, so it has no effect
+            self._manifest.set_pending(None)
+
+    def condemn(self) -> None:
+        """Notes that all of it is garbage as soon as the index has forgotten it."""
+        with suppress(OSError):
+            self._manifest.set_pending(0)
+
+    def cut(self, end: int) -> None:
+        """Gives back the disk space beyond `end`."""
+        with suppress(OSError):
+            os.ftruncate(self._descriptor, end)
+        self.end = end
+
+    def resume(self, end: int) -> None:
+        """Continues after what was committed, and removes the rest."""
+        self.cut(end)
+        self.start = end
+
+    def sync(self) -> None:
+        """Waits until all of it is on the disk. Raises `OSError`, then and later: nobody knows what is on the disk."""
+        with self._syncing:
+            if self._lost is None:
+                try:
+                    sync(self._descriptor)
+                except OSError as error:  # the system tells it once
+                    self._lost = error
+            if self._lost is not None:
+                raise self._lost
+
+    def release(self) -> None:
+        """Lets others write it, also where a forked child still has it open."""
+        import fcntl
+
+        with suppress(OSError):
+            fcntl.flock(self._descriptor, fcntl.LOCK_UN)
+
+
+class Segments:
+    """The folder of segments. Their numbers are random and never used again."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._manifests = folder.with_name("manifests")
+        self._name = f"{folder}{os.sep}%012x"
+
+    def _path(self, number: int) -> Path:
+        return Path(self._name % number)
+
+    def _manifest(self, number: int) -> Path:
+        return self._manifests / f"{number:012x}"
+
+    def open(self, number: int) -> Descriptor | None:
+        """For reading; None if it was deleted."""
+        try:
+            return Descriptor(os.open(self._name % number, os.O_RDONLY | os.O_CLOEXEC))
+        except FileNotFoundError:
+            return None
+
+    def create(self) -> Segment:
+        """A new one, locked. Its name is on the disk when this returns. Raises `OSError`."""
+        while True:
+            number = secrets.randbits(48)
+            self._path(number).touch(mode=0o600, exist_ok=False)
+            give_to_owner(self._path(number), self._folder)
+            if segment := self.lock(number):
+                self.sync()
+                return segment
+
+    def lock(self, number: int) -> Segment | None:
+        """Takes one for writing, if nobody has it and it still exists. Where it ends, the index says: call `resume`."""
+        import fcntl
+
+        path = self._path(number)
+        try:
+            descriptor = Descriptor(os.open(path, os.O_RDWR | os.O_CLOEXEC))
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.path.samestat(os.fstat(descriptor), path.stat()):
+                return None
+        except (FileNotFoundError, BlockingIOError):
+            return None
+        return Segment(number, descriptor, self._open_manifest(number))
+
+    def _open_manifest(self, number: int) -> Descriptor:
+        path = self._manifest(number)
+        with suppress(FileNotFoundError):
+            return Descriptor(os.open(path, os.O_RDWR | os.O_CLOEXEC))
+        self._manifests.mkdir(mode=0o700, exist_ok=True)
+        give_to_owner(self._manifests, self._folder)
+        return open_or_create(path, self._folder)
+
+    @contextmanager
+    def idle(self, number: int) -> Generator[bool]:
+        """Whether a segment exists and has no writer. If so, it gets none until the block ends."""
+        import fcntl
+
+        descriptor = self.open(number)
+        try:
+            if descriptor is not None:
+                fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            descriptor = None
+        try:
+            yield descriptor is not None
+        finally:
+            if descriptor is not None:
+                fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+    def pending(self, number: int) -> int | None:
+        """Where a writer has noted that its uncommitted bytes start."""
+        return _manifests.pending(self._manifest(number))
+
+    def listed(self, number: int) -> Iterator[tuple[bytes, int, int]]:
+        """The digest, offset and length of the blocks in a segment's manifest."""
+        return _manifests.entries(self._manifest(number))
+
+    def longer_than(self, lengths: Mapping[int, int]) -> list[int]:
+        """The segments that are missing in `lengths`, or whose files are longer."""
+        return [number for number in self.numbers() if self.size(number) > lengths.get(number, -1)]
+
+    def free(self) -> int:
+        """Bytes that the disk can still take."""
+        return free_space(self._folder)[0]
+
+    def prune_manifests(self) -> None:
+        """Deletes the manifests of segments that a killed process or an earlier version has deleted."""
+        for path in list(self._manifests.glob("*")):
+            if not (self._folder / path.name).exists():
+                path.unlink(missing_ok=True)
+
+    def sync(self) -> None:
+        """Puts the names of the segments on the disk."""
+        sync_folder(self._folder)
+
+    def delete(self, number: int) -> None:
+        """Deletes one that this process has locked."""
+        self._path(number).unlink(missing_ok=True)
+        self._manifest(number).unlink(missing_ok=True)
+
+    def size(self, number: int) -> int:
+        """Bytes of its file, with what was not committed; 0 if it was deleted."""
+        try:
+            return self._path(number).stat().st_size
+        except FileNotFoundError:
+            return 0
+
+    def numbers(self) -> Iterator[int]:
+        """Those whose files are there."""
+        with os.scandir(self._folder) as entries:
+            for entry in entries:
+                with suppress(ValueError):
+                    yield int(entry.name, 16)
+
+
+def release(segments: Iterable[Segment]) -> None:
+    """Lets others write them."""
+    for segment in segments:
+        segment.release()
+
+
+def open_or_create(path: Path, segments: Path) -> Descriptor:
+    """Opens a file of the store for writing. It belongs to the owner of the folder `segments`. Raises `OSError`."""
+    descriptor = Descriptor(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+    give_to_owner(path, segments)
+    return descriptor
+
+
+@contextmanager
+def alone(path: Path) -> Generator[None]:
+    """Waits until no other process holds the lock of a file, and holds it. Raises `OSError`."""
+    import fcntl
+
+    descriptor = open_or_create(path, path.with_name("segments"))
+    fcntl.flock(descriptor, fcntl.LOCK_EX)
+    try:
+        yield
+    finally:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
+def sync_folder(folder: Path) -> None:
+    """Waits until the names in a folder are on the disk."""
+    sync(Descriptor(os.open(folder, os.O_RDONLY | os.O_CLOEXEC)))
+
+
+def sync(descriptor: int) -> None:
+    """Waits until a file or folder is on the disk, and on macOS out of the disk's cache, too."""
+    import fcntl
+
+    if full := getattr(fcntl, "F_FULLFSYNC", None):
+        try:
+            fcntl.fcntl(descriptor, full)
+            return
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY):
+                raise
+    getattr(os, "fdatasync", os.fsync)(descriptor)
+
+
+@contextmanager
+def failing(folder: Path) -> Generator[None]:
+    """Turns an `OSError` into its `failure`."""
+    try:
+        yield
+    except OSError as error:
+        raise failure(folder, error) from error
+
+
+def failure(folder: Path, error: OSError) -> ContentFailed:
+    """What to raise for an error of the disk."""
+    if error.errno in FULL:
+        return ContentStoreFull(
+            f"no room on the disk for {folder} ({error.strerror}): free some, or run `agentbus content gc`"
+        )
+    if error.errno in (errno.EACCES, errno.EROFS):
+        return ContentFailed(
+            f"this user cannot use the content store {folder} ({error.strerror}). Check its permissions, or set"
+            " AGENTBUS_CONTENT to another folder"
+        )
+    return ContentFailed(f"can't write to {folder} ({error.strerror or error}): check the disk and its permissions")

@@ -1,0 +1,231 @@
+"""Adding to a store: this process's batches, which all of its threads fill, and their commits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from threading import Lock
+
+from ...errors import ContentFailed
+from .._cid import Buffer, Cid
+from . import _trees as trees
+from ._garbage_collection import sweep
+from ._index import Index
+from ._leases import Leases
+from ._segments import Descriptor, Place, Segments, failure
+from ._trees import Tree
+from ._write_batch import Batch, discard, put, record
+
+IDS = 1 << 14
+"""Numbers of trees that a process takes at once. Each time is a transaction, after which SQLite's other connections
+read the index anew."""
+MARGIN = 32
+"""A process that has written this part of the limit looks again how much room others have left."""
+
+
+class Writer:
+    """What `BlockStore` does to add blocks; see there.
+
+    Args:
+        size: bytes of a segment.
+        limit: bytes that the store may have on the disk.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        index: Index,
+        segments: Segments,
+        leases: Leases,
+        *,
+        size: int,
+        limit: int,
+        now_us: Callable[[], int],
+    ) -> None:
+        self._folder = folder
+        self._index = index
+        self._segments = segments
+        self._leases = leases
+        self._size = size
+        self._limit = limit
+        self._now_us = now_us
+        self._committing = Lock()  # taken before the other one
+        self._lock = Lock()  # of what follows
+        self._batches = [Batch()]  # the last one is written, those before it are being committed
+        self._ids = range(0)
+        self._failed: set[int] = set()
+        self._room = self._unmeasured = 0
+        self.measure()
+
+    @property
+    def room(self) -> int:
+        """Bytes that may still be written, as far as this process knows."""
+        return self._room
+
+    def measure(self) -> None:
+        """Looks at what other processes have written and removed."""
+        with self._lock:
+            self._measure()
+
+    def _measure(self) -> None:
+        self._room = self._limit - self._index.occupied() - sum(batch.size for batch in self._batches)
+        self._unmeasured = 0
+
+    def begin(self, tree: Tree) -> int:
+        """Begins a tree, or takes one up again."""
+        if tree.root is not None and (found := trees.begun(self._index, tree)):
+            self._failed.discard(found)
+            self._leases.write(found)
+            return found
+        now_us = self._now_us()
+        with self._lock:
+            if not self._ids:
+                first = self._index.reserve(IDS)
+                self._ids = range(first, first + IDS)
+            number, self._ids = self._ids[0], self._ids[1:]
+            batch = self._batches[-1]
+            batch.begun[number] = replace(tree, id=number, added_us=tree.added_us or now_us, complete=False)
+        if tree.root is not None:  # most additions end before a commit shows them, and need no lease
+            self._leases.write(number)
+        if batch.full:
+            self.commit()
+        return number
+
+    def add(self, tree: int, digest: bytes, data: Buffer | None) -> bool:
+        """Adds a block to a tree. Returns False if it has to be written, and there is no room, or no data."""
+        place = self._index.find(digest)
+        opened = self._batches[-1].opened.get(place.segment) or self._segments.open(place.segment) if place else None
+        damaged = place is not None and data is not None and not _has_bytes(opened, place, data)
+        with self._lock:
+            batch = self._batches[-1]
+            if digest not in batch.blocks and (damaged or digest not in batch.found):
+                for earlier in self._batches[:-1]:
+                    if not damaged and (found := earlier.blocks.get(digest)):
+                        place, opened = found, self._segments.open(found.segment)
+                if place is not None and opened is not None and not damaged:
+                    batch.found[digest] = place
+                    batch.opened.setdefault(place.segment, opened)
+                elif data is None or not self._put(batch, digest, data):
+                    return False
+                elif damaged:
+                    batch.repaired.add(digest)
+            batch.members.append((tree, digest))
+        if batch.full:
+            self.commit()
+        return True
+
+    def _put(self, batch: Batch, digest: bytes, data: Buffer) -> bool:
+        length = memoryview(data).nbytes
+        self._unmeasured += length
+        if self._unmeasured > self._limit // MARGIN:
+            self._measure()
+        if length > self._room:
+            return False
+        try:
+            batch.blocks[digest] = put(batch, self._index, self._segments, self._size, digest, data)
+        except OSError as error:
+            raise failure(self._folder, error) from error
+        self._room -= length
+        batch.size += length
+        return True
+
+    def place(self, digest: bytes) -> Place | None:
+        """Where a block is, committed or not."""
+        for batch in tuple(self._batches):
+            if place := batch.blocks.get(digest):
+                return place
+        return self._index.find(digest)
+
+    def sync(self) -> None:
+        """Puts the blocks of the last batch on the disk, and tells nobody of them."""
+        with self._lock:
+            segments = list(self._batches[-1].segments)
+        for segment in segments:
+            with suppress(OSError):  # the commit will raise it
+                segment.sync()
+
+    def commit(self) -> None:
+        """Puts everything on the disk that was written before. While one thread does that, others write into the next
+        batch, and the first of them takes all of that along."""
+        with self._lock:
+            mine = self._batches[-1]
+        merged = False
+        with self._committing:
+            if not mine.done:
+                with self._lock:
+                    if not mine.empty:
+                        self._batches.append(Batch())
+                    waiting = self._batches[:-1]
+                for batch in waiting:
+                    self._settle(batch)
+                    merged |= batch.merged
+        if merged:
+            sweep(self._index)
+        if mine.error:
+            raise mine.error
+
+    def _settle(self, batch: Batch) -> None:
+        def write(digest: bytes, data: bytes) -> Place:
+            return put(batch, self._index, self._segments, self._size, digest, data)
+
+        for tree in batch.begun.values():
+            if tree.root is None and tree.id not in batch.finished and tree.id not in batch.dropped:
+                self._leases.write(tree.id)
+        try:
+            for segment in batch.segments:
+                segment.sync()
+        except OSError as error:  # what a failed sync leaves behind is unknown, and another one would not tell
+            batch.error = failure(self._folder, error)
+            batch.failed = {tree for tree, _ in batch.members} | batch.begun.keys() | batch.finished.keys()
+        else:
+            try:
+                record(batch, self._index, write, self._now_us())
+            except OSError as error:
+                raise failure(self._folder, error) from error
+        with self._lock:
+            self._batches.remove(batch)
+            self._failed |= batch.failed
+            batch.done = True
+        batch.release()
+        for number in batch.finished:
+            self._leases.end(number)
+        self.measure()
+
+    def finish(self, tree: int, root: Cid, size: int, origin: bytes, *, wait: bool) -> None:
+        """Marks a tree as complete."""
+        with self._lock:
+            self._batches[-1].finished[tree] = (root, size, origin)
+        if wait:
+            self.commit()
+            if tree in self._failed:
+                self._failed.discard(tree)
+                raise ContentFailed(f"{root} was removed from the store while it was being added: add it again")
+
+    def drop(self, tree: int) -> None:
+        """Removes a tree. What was only written for it gives its space back at once, also when the disk is full."""
+        with self._lock:
+            for batch in self._batches:
+                batch.dropped.add(tree)
+            last = self._batches[-1]
+            if idle := last.idle:
+                self._batches[-1] = Batch()
+        if idle:
+            discard(last, self._index, self._segments)
+        with self._committing:  # one that had begun may still add it
+            self._failed.discard(tree)
+            if not self._index.value("SELECT 1 FROM trees WHERE id = ?", tree):
+                self._leases.end(tree)
+                return
+            with self._index.changing() as db:
+                db.execute("UPDATE trees SET state = ? WHERE id = ?", (trees.DROPPED, tree))
+            self._leases.end(tree)
+        sweep(self._index)
+        self.measure()
+
+
+def _has_bytes(segment: Descriptor | None, place: Place, data: Buffer) -> bool:
+    """Whether a stored block is intact. Comparing is several times faster than hashing."""
+    stored = None if segment is None else segment.read(place)
+    return stored is not None and len(stored) == memoryview(data).nbytes and stored.startswith(data)

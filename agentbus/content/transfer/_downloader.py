@@ -1,0 +1,425 @@
+"""Runs one download: asks who has the content, takes the pieces, and has the blocks kept."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Protocol
+
+from ...errors import AgentBusError, Closed, ContentNotFound, NotConnected
+from ...messaging._port import Port
+from ...messaging._serialization import full_name
+from .._cid import RAW, Cid
+from ..store import BlockStore, Tree
+from ._block_writer import Keeper
+from ._codec import Held, Shared, query, request
+from ._copy_permissions import common
+from ._machine import Download
+from ._missing_blocks import Checked
+from ._model import Ask, Block
+from ._multicast_receiver import Ear
+from ._sizing import require_room
+from ._sources import KNOWN
+
+PIECE = 1 << 20
+"""Bytes of the largest piece: a whole block of a file, which need not be put together then."""
+AHEAD = 128
+"""Blocks that are wanted at once."""
+LOOK_S = 0.25
+"""Seconds between two looks at what does not come."""
+ASK_S = 0.5
+"""Seconds between two questions who has the content, while nobody is known."""
+NOBODY_S = 3.0
+"""Seconds after which content that nobody has is not found."""
+GONE_S = 15.0
+"""Seconds that a holder has to come back, if all have gone."""
+
+Progress = Callable[[int, int], None]
+
+
+class Desk(Protocol):
+    """What a download needs of its node's exchange."""
+
+    @property
+    def store(self) -> Callable[[], BlockStore]: ...
+    @property
+    def blame(self) -> Callable[[str, str], None]: ...
+    @property
+    def room(self) -> int:
+        """Bytes that may be on their way to one download."""
+        ...
+
+    def issue(self, token: str, fetch: Fetch, holder: str) -> None:
+        """Pieces with that token come from that holder."""
+        ...
+
+    def left(self, fetch: Fetch, tokens: list[str]) -> None:
+        """The download has ended."""
+        ...
+
+
+class Fetch:
+    """A download, from its making to `close`. Made by `Exchange.fetch`.
+
+    Args:
+        desk: the node's exchange.
+        root: the content's address.
+        port: in whose name it is asked for.
+        progress: called with the bytes that are there, and with those of the whole content; 0 as long as that is
+            unknown.
+        lazy: fetch only the blocks that are asked for. Such a download runs until it is closed.
+
+    Attributes:
+        holders: what the nodes that have the content have reported, by their inboxes.
+    """
+
+    def __init__(self, desk: Desk, root: Cid, port: Port, progress: Progress | None, *, lazy: bool = False) -> None:
+        self.root = root
+        self.lazy = lazy
+        self.holders: dict[str, Held] = {}
+        self._desk = desk
+        self._port = port
+        self._bus = port.bus
+        self._progress = progress
+        self._name = f"{port.source}: fetch {root}"
+        self._download = Download(min(PIECE, self._bus.transport.max_payload))
+        self._tokens: dict[str, str] = {}
+        self._keeper: Keeper | None = None
+        self._ear: Ear | None = None
+        self._news = asyncio.Event()
+        self._told: deque[tuple[str, Held]] = deque()
+        self._early: list[Block] = []  # what has come before it can be kept
+        self._readers: tuple[str, ...] = ()
+        self._wanted: dict[Cid, list[asyncio.Future[bytes | None]]] = {}
+        self._first: deque[Cid] = deque()
+        self._ahead: deque[tuple[Cid, int]] = deque()
+        self._expecting: set[str] = set()  # the holders that were told that more requests will follow
+        self._rejected = False
+        self._lacking_s = self._bus.loop.time()
+        self._asked_s = self._lacking_s - ASK_S
+        self._had = False
+        self._timer = self._bus.loop.call_soon(self._look)
+        self._task = self._bus.loop.create_task(self._run(), name=self._name)
+        self._task.add_done_callback(self._ended)
+
+    # -- for its user ----------------------------------------------------------------------------------------------
+
+    async def block(self, cid: Cid) -> bytes:
+        """One block of the content, which is fetched before others. Raises as `done`."""
+        data: bytes | None = None
+        while data is None:
+            if not self.lazy or cid in self._extra or self._task.done():  # the store may have it for another realm
+                data = await asyncio.to_thread(self._desk.store().get, cid)
+                if data is None:
+                    self._extra.discard(cid)
+            if data is None and self._task.done():
+                await self.done()
+                raise ContentNotFound(f"{cid} is no part of {self.root}, or was removed")
+            if data is None:
+                answer: asyncio.Future[bytes | None] = self._bus.loop.create_future()
+                self._wanted.setdefault(cid, []).append(answer)
+                self._first.append(cid)
+                self._news.set()
+                data = await answer  # None: it may have come just after the look into the store
+        return data
+
+    def prefetch(self, blocks: Iterable[tuple[Cid, int]]) -> None:
+        """Fetches blocks in this order, without waiting for them. Each is given with its size, or with 0."""
+        self._ahead.extend(blocks)
+        self._news.set()
+
+    @property
+    def failed(self) -> bool:
+        """Whether the download has ended with an error."""
+        return self._task.done() and not self._task.cancelled() and self._task.exception() is not None
+
+    @property
+    def _extra(self) -> set[Cid]:
+        return self._keeper.extra if self._keeper is not None else set()
+
+    async def done(self) -> None:
+        """Returns when all of the content is in the store.
+
+        Raises:
+            ContentNotFound: nobody has it, or gives it to this agent.
+            ContentInvalid: it is no file or folder.
+            ContentStoreFull, NotConnected.
+            Closed: the download was closed.
+        """
+        await asyncio.wait((self._task,))
+        if self._task.cancelled():
+            raise Closed(f"the download of {self.root} was closed")
+        self._task.result()
+
+    async def close(self) -> None:
+        """Ends the download. What has come is kept, and another one goes on from there."""
+        self._task.cancel()
+        await asyncio.wait((self._task,))
+
+    # -- for the exchange ------------------------------------------------------------------------------------------
+
+    def found(self, inbox: str, told: Held) -> None:
+        """A node tells that it has the content."""
+        if len(self.holders) < KNOWN:
+            self.holders[inbox] = told
+        if self._keeper is None or common(self._readers, told.readers) != self._readers:
+            self._told.append((inbox, told))  # nothing is taken from it before the copy has its terms
+            self._news.set()
+        else:
+            self._admit(inbox, told)
+
+    def _admit(self, inbox: str, told: Held) -> None:
+        if self._ear is None and not (self.lazy or self._readers or told.group):
+            self._ear = Ear(self._bus, self.root, self._hear)
+        self._download.found(inbox, told.store, self._bus.loop.time())
+        self._ask()
+
+    def gone(self, inbox: str) -> None:
+        """The broker says that nobody hears a holder's inbox."""
+        self._download.lose(inbox, self._bus.loop.time())
+        self._ask()
+
+    def take(self, holder: str, number: int, size: int | None, data: bytes) -> None:
+        """A piece has come."""
+        if number == 0 and self._ear is not None:
+            self._ear.close()
+            self._send(Ask(holder, 1, ()))
+            return
+        try:
+            block = self._download.take(holder, number, size, data, self._bus.loop.time())
+        except ValueError as error:
+            self._desk.blame(holder, f"{error}, of {self.root}")
+            return
+        self._came(block)
+
+    def _hear(self, shared: Shared, data: bytes) -> None:
+        """A piece has come that a holder sends to many."""
+        now = self._bus.loop.time()
+        self._came(self._download.hear(shared.inbox, shared.piece, shared.size, data, now))
+
+    def _came(self, block: Block | None) -> None:
+        if block is not None and self._keeper is not None:
+            self._keeper.put(block)
+        elif block is not None:
+            self._early.append(block)
+        self._ask()
+
+    # -- the work --------------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        tree = await self._begin()
+        if tree.complete:
+            return
+        store = self._desk.store()
+        number = await asyncio.to_thread(store.begin, tree)
+        try:
+            await self._transfer(store, tree, number)
+        except BaseException:
+            if self._keeper is not None:
+                self._keeper.close()
+            with suppress(AgentBusError):
+                await asyncio.to_thread(store.abandon, number)
+            raise
+        if others := next((told.other_origins for told in self.holders.values() if told.other_origins), ()):
+            await asyncio.to_thread(store.add_statements, self.root, tree.realm, others)
+
+    async def _transfer(self, store: BlockStore, tree: Tree, number: int) -> None:
+        self._readers = tree.readers
+        keeper, download = Keeper(store, tree, number, self._name, self._news.set), self._download
+        walking = not self.lazy and self.root.codec == RAW
+        if walking:
+            for cid, size in await keeper.missing(AHEAD):
+                download.want(cid, size)
+        self._keeper = keeper
+        while self._early:
+            keeper.put(self._early.pop())
+        sizing = None
+        if not (self.lazy or walking):
+            sizing = self._bus.loop.create_task(require_room(store, self.root, self.block), name=f"{self._name}: size")
+            sizing.add_done_callback(lambda task: (task.cancelled() or task.exception(), self._news.set()))
+        try:
+            while len(download) or not keeper.over:
+                await self._admit_told(store, number)
+                for checked in keeper.checked():
+                    self._checked(checked)
+                self._want_demanded()
+                if sizing is not None and sizing.done():
+                    sizing.result()
+                    sizing, walking = None, True
+                if walking and not keeper.over and len(download) <= AHEAD // 2:
+                    for cid, size in await keeper.missing(AHEAD - len(download)):
+                        download.want(cid, size)
+                    self._ask()
+                elif len(download) or not walking:
+                    self._ask()
+                    await self._wait()
+                if self._progress is not None and walking:
+                    self._progress(*keeper.progress)
+        finally:
+            if sizing is not None:
+                sizing.cancel()
+        await keeper.finish(self.root)
+
+    async def _admit_told(self, store: BlockStore, number: int) -> None:
+        """Admits the holders that have answered, after the copy has taken on their terms."""
+        while self._told:
+            inbox, told = self._told.popleft()
+            readers = common(self._readers, told.readers)
+            if readers != self._readers:
+                await asyncio.to_thread(store.restrict, number, readers)
+                self._readers = readers
+            self._admit(inbox, told)
+
+    def _want_demanded(self) -> None:
+        while self._ahead:
+            cid, size = self._ahead.popleft()
+            if cid not in self._extra:
+                self._download.want(cid, size)
+        while self._first:
+            cid = self._first.popleft()
+            if cid in self._extra:
+                self._answer(cid, None)
+            elif cid in self._wanted:
+                self._download.want(cid, first=True)
+
+    def _answer(self, cid: Cid, data: bytes | None) -> None:
+        for answer in self._wanted.pop(cid, ()):
+            if not answer.done():
+                answer.set_result(data)
+
+    async def _begin(self) -> Tree:
+        """The tree that blocks will belong to. A new one has the terms of the first holder who answers."""
+        store, realm = await asyncio.to_thread(self._desk.store), self._bus.subjects.realm
+        known = await asyncio.to_thread(_known, store, self.root, realm)
+        if known is not None:
+            return known
+        while not self._told:
+            await self._wait()
+        inbox, told = self._told.popleft()
+        self._readers = tuple(sorted(told.readers))
+        if not self.lazy or self.root in self._wanted:
+            self._download.want(self.root)  # it comes while the store gets ready
+        self._admit(inbox, told)
+        return Tree(root=self.root, realm=realm, readers=self._readers, group=told.group, origin=told.origin)
+
+    def _checked(self, checked: Checked) -> None:
+        block, below, _ = checked
+        if below is None:
+            giver = self._download.bad(block, self._bus.loop.time())
+            if giver:
+                self._desk.blame(giver, f"a block that does not match its address {block.cid}")
+            if len(block.givers) == 1 and (holder := next(iter(block.givers))):
+                self._rejected = True
+                self._send(Ask(holder, 1, ()), last=True, rejected=block.cid)
+            return
+        if block.cid in self._wanted:
+            self._answer(block.cid, bytes(block.data))
+        self._download.good([block.cid])
+
+    async def _wait(self) -> None:
+        """Returns when something has happened. Raises `ContentNotFound` when nobody has had the content for too
+        long."""
+        await self._news.wait()
+        self._news.clear()
+        if self._bus.loop.time() - self._lacking_s < (GONE_S if self._had else NOBODY_S):
+            return
+        if not self._bus.transport.connected:
+            raise NotConnected(f"{self.root} can't be fetched without a link to {self._bus.transport.url}")
+        if self._rejected:
+            raise ContentNotFound(
+                f"{self.root} is damaged in the stores that have it. Run `agentbus content verify --repair` there, or"
+                " add the content again"
+            )
+        if self._had:
+            raise ContentNotFound(f"nobody who is there has {self.root} any more: try again when its holder is back")
+        raise ContentNotFound(f"nobody who is there has {self.root}, or gives it to {self._port.source!r}")
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._timer.cancel()
+        if self._keeper is not None:
+            self._keeper.close()
+        if self._ear is not None:
+            self._ear.close()
+        for holder in list(self._tokens if self._ear is not None else self._expecting):  # else they would wait
+            self._send(Ask(holder, 1, ()), last=True)
+        self._desk.left(self, list(self._tokens.values()))
+        error = None if task.cancelled() else task.exception()
+        if task.cancelled():
+            error = Closed(f"the download of {self.root} was closed")
+        for answer in (answer for answers in self._wanted.values() for answer in answers):
+            if answer.done():
+                continue
+            if error is None:
+                answer.set_result(None)
+            else:
+                answer.set_exception(error)
+                answer.exception()
+        self._wanted.clear()
+
+    # -- the holders -----------------------------------------------------------------------------------------------
+
+    def _ask(self) -> None:
+        """Sends the requests that are due."""
+        for ask in self._download.ask(self._bus.loop.time(), self._desk.room):
+            self._send(ask)
+        if self._ear is not None:
+            for source in self._download.sources:
+                if self._ear.behind(source.inbox):
+                    self._send(Ask(source.inbox, 1, ()))
+
+    def _send(self, ask: Ask, *, last: bool = False, rejected: Cid | None = None) -> None:
+        token = self._tokens.get(ask.holder)
+        if token is None:
+            token = self._tokens[ask.holder] = secrets.token_hex(12)
+            self._desk.issue(token, self, ask.holder)
+        heard = self._ear.tell(ask.holder) if self._ear is not None and not last else None
+        more = not last and self._will_ask_more()
+        (self._expecting.add if more else self._expecting.discard)(ask.holder)
+        message = request(self.root, token, ask, heard, more=more, rejected=rejected)
+        with suppress(AgentBusError):  # there is no link: the pieces will be missing
+            self._port.notify(ask.holder, message, partial(self.gone, ask.holder))
+
+    def _will_ask_more(self) -> bool:
+        visited = self._keeper is not None and self._keeper.over
+        return self._download.has_unasked or not (self.lazy or visited or self.root.codec == RAW)
+
+    def _look(self) -> None:
+        """Looks for holders that are silent, and for new ones if none is left."""
+        now = self._bus.loop.time()
+        self._timer = self._bus.loop.call_later(LOOK_S, self._look)
+        if not self._bus.transport.connected:
+            for source in self._download.sources:  # what is on its way is lost: it is asked for again after this
+                self._download.lose(source.inbox, now)
+        self._download.look(now)
+        if self._download.sources:
+            self._had, self._lacking_s = True, now
+            self._ask()
+        elif self._keeper is not None and not len(self._download):  # no holder is needed at the moment
+            self._lacking_s = now
+        elif now - self._asked_s >= ASK_S:
+            self._asked_s = now
+            message = query(self.root)
+            with suppress(AgentBusError):
+                self._port.notify(self._bus.subjects.all(full_name(message)), message, _nobody)
+        self._news.set()
+
+
+def _known(store: BlockStore, root: Cid, realm: str) -> Tree | None:
+    """The tree of a root, complete if there is one; else one that an earlier download has begun, or one with the terms
+    of a complete one that has lost blocks since."""
+    trees = list(store.trees(root=root, realm=realm))
+    complete = [tree for tree in (*store.holds(root, realm), *trees) if tree.complete]
+    whole = next((tree for tree in complete if not store.is_damaged(tree)), None)
+    begun = whole or next((tree for tree in trees if not (tree.complete or tree.pinned)), None)
+    if begun is not None or not complete:
+        return begun
+    return replace(complete[0], id=0, root=root, pinned=False, replicas=1, name="", origin=b"", complete=False)
+
+
+def _nobody() -> None:
+    """Nobody hears who asks: not even this node, so it is about to end."""

@@ -1,0 +1,256 @@
+"""One download: which piece is asked of which holder, and when. Pure.
+
+It knows wanted blocks and holders, not what the blocks mean. Whoever runs it checks each block that has come whole, and
+tells it of false ones.
+
+Invariants: the bytes on their way never exceed what `ask` was allowed, nor a holder's window; a block that is wanted
+is asked for until it was checked; whoever sent a false block alone is named, and never asked again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+
+from .._cid import Cid
+from ._block_assembly import Buffers, Partial
+from ._model import Ask, Block, Piece
+from ._retransmission import forget_lost, is_silent, probe, relieve
+from ._sources import Asked, Source, Sources
+
+MOST_PIECES = 256
+"""Pieces in one request."""
+
+
+class Download:
+    """The wanted blocks of one download, and the nodes that have them.
+
+    Args:
+        largest: bytes of the largest piece.
+
+    Attributes:
+        sources: the holders.
+    """
+
+    def __init__(self, largest: int) -> None:
+        self._largest = largest
+        self._parts: dict[Cid, Partial] = {}
+        self._next: deque[Partial] = deque()
+        self._checked: dict[Cid, Partial] = {}
+        self._buffers = Buffers()
+        self.sources = Sources()
+
+    def __len__(self) -> int:
+        """Blocks that are wanted, and not known to be good."""
+        return len(self._parts) + len(self._checked)
+
+    @property
+    def flying(self) -> int:
+        """Bytes that were asked for and have not come."""
+        return sum(source.pace.flying for source in self.sources)
+
+    @property
+    def has_unasked(self) -> bool:
+        """Whether a wanted block has not been asked of any holder yet."""
+        return any(part.source is None and self._parts.get(part.cid) is part for part in self._next)
+
+    def want(self, cid: Cid, size: int = 0, *, first: bool = False) -> None:
+        """Wants a block.
+
+        Args:
+            size: its bytes, if a link tells; 0 if unknown.
+            first: before all others.
+        """
+        part = self._parts.get(cid)
+        if part is None:
+            if cid in self._checked:
+                return
+            part = self._parts[cid] = Partial(cid, size, self._buffers)
+        elif not first or part.source is not None:
+            return
+        if first:
+            self._next.appendleft(part)
+        else:
+            self._next.append(part)
+
+    # -- holders ---------------------------------------------------------------------------------------------------
+
+    def found(self, inbox: str, store: str, now: float) -> None:
+        """A node tells that it has all of the content."""
+        self.sources.add(inbox, store, now)
+
+    def lose(self, inbox: str, now: float, *, false: bool = False) -> None:
+        """A holder has gone, or has the content no more, or sends false data: others are asked in its place."""
+        source = self.sources.get(inbox)
+        self.sources.remove(inbox, now, false=false)
+        if source is None:
+            return
+        parts = dict.fromkeys([*(asked.part for asked in source.asked.values()), *source.parts])
+        for part in reversed(parts):
+            if part.source is source:
+                part.release()
+                self._next.appendleft(part)
+
+    def look(self, now: float) -> list[str]:
+        """Finds what does not come. Call it a few times a second. Returns the holders that were silent; they are
+        replaced."""
+        silent = [source.inbox for source in self.sources if is_silent(source, now, only=len(self.sources) < 2)]
+        for inbox in silent:
+            self.lose(inbox, now)
+        for source in self.sources:
+            forget_lost(source, now)
+            probe(source, now)
+        if not self._next:
+            relieve(list(self.sources), now)
+        return silent
+
+    # -- pieces ----------------------------------------------------------------------------------------------------
+
+    def ask(self, now: float, room: int) -> list[Ask]:
+        """What to ask for now.
+
+        Args:
+            room: bytes that may be on their way in all.
+        """
+        asks: list[Ask] = []
+        room -= self.flying + sum(part.size for part in self._checked.values())  # else memory fills with what waits
+        for source in self.sources:
+            pace = source.pace
+            free = min(room, pace.window - pace.flying)
+            length = pace.piece(self._largest)
+            if source.probe and source.probe <= room:
+                free = length = source.probe  # in place of a piece that was counted until now
+                source.probe = 0
+            elif free < length or free < pace.window // 4 < pace.flying:
+                continue  # a request for each piece would cost more than it brings
+            pieces: list[Piece] = []
+            first = source.number
+            while free >= length and len(pieces) < MOST_PIECES and (found := self._choose(source, length)) is not None:
+                part, piece = found
+                source.asked[source.number] = Asked(part, piece, now, pace.came)
+                source.number += 1
+                pace.flying += piece.length
+                free -= piece.length
+                room -= piece.length
+                pieces.append(piece)
+            if pieces:
+                for number in range(first, source.number):
+                    source.asked[number].full = free < length
+                asks.append(Ask(source.inbox, first, tuple(pieces)))
+        return asks
+
+    def _choose(self, source: Source, length: int) -> tuple[Partial, Piece] | None:
+        """The next piece for a holder: of the blocks that it has begun, then of the next one."""
+        while source.parts:
+            part = source.parts[0]
+            piece = part.next(length) if part.source is source else None
+            if piece is not None:
+                return part, piece
+            source.parts.popleft()
+        while self._next:
+            part = self._next.popleft()
+            if part.source is None and self._parts.get(part.cid) is part:
+                part.source = source
+                piece = part.next(length)
+                if piece is not None:
+                    source.parts.append(part)
+                    return part, piece
+        return None
+
+    def take(self, inbox: str, number: int, size: int | None, data: bytes, now: float) -> Block | None:
+        """A piece has come that was asked for. Returns its block if that is whole now.
+
+        Args:
+            inbox: the holder's.
+            number: the piece's.
+            size: that of the block; None: the holder does not have it, or does not give it.
+
+        Raises:
+            ValueError: it is not what was asked for; the holder is asked no more.
+        """
+        source = self.sources.get(inbox)
+        asked = source.asked.pop(number, None) if source is not None else None
+        if source is None or asked is None:
+            return None
+        part, piece = asked.part, asked.piece
+        source.pace.came += piece.length
+        self._answered(source, asked, now)
+        if size is None:
+            source.asked[number] = asked  # so that others are asked for it
+            self.lose(inbox, now)
+            return None
+        if (part.alone and part.source is not source) or self._parts.get(part.cid) is not part:
+            return None
+        if part.disagrees(inbox, size):  # nobody can say who of them lies
+            part.restart()
+            self._next.appendleft(part)
+            return None
+        try:
+            if len(data) != max(0, min(piece.length, size - piece.at)):
+                raise ValueError("a piece of another length than asked for")
+            if piece.at and piece.at >= size:
+                return None  # a link has promised a larger block
+            block = part.put(inbox, piece.at, size, data)
+        except ValueError:
+            source.asked[number] = asked
+            self.lose(inbox, now, false=True)
+            raise
+        return self._came(part, block, not piece.at)
+
+    def hear(self, inbox: str, piece: Piece, size: int, data: bytes, now: float) -> Block | None:
+        """A piece has come that a holder sends to many. Returns its block if that is whole now. What is not wanted, or
+        false, is ignored: anybody may have sent it.
+
+        Args:
+            size: that of the block.
+        """
+        source = self.sources.get(inbox)
+        if source is not None:
+            source.pace.came += piece.length
+            source.heard_s = now
+        part = self._parts.get(piece.cid)
+        if part is None or part.alone:
+            return None
+        try:
+            block = part.put("", piece.at, size, data)
+        except ValueError:
+            return None
+        if source is not None:
+            for number, asked in list(source.asked.items()):
+                if asked.part is part and part.has(asked.piece):
+                    del source.asked[number]
+                    source.pace.take(asked.piece.length, now - asked.asked_s, asked.came, full=asked.full)
+        return self._came(part, block, not piece.at)
+
+    def _answered(self, source: Source, asked: Asked, now: float) -> None:
+        source.heard_s = now
+        source.answered_s = max(source.answered_s, asked.asked_s)
+        source.pace.take(asked.piece.length, now - asked.asked_s, asked.came, full=asked.full)
+
+    def _came(self, part: Partial, block: Block | None, first: bool) -> Block | None:
+        if block is not None:
+            self._checked[part.cid] = self._parts.pop(part.cid)
+        elif part.source is not None and first:
+            part.source.parts.append(part)  # now its size is known
+        return block
+
+    def good(self, cids: Iterable[Cid]) -> None:
+        """These blocks are what they should be. Nobody reads their data after this."""
+        for cid in cids:
+            if (part := self._checked.pop(cid, None)) is not None:
+                part.done()
+
+    def bad(self, block: Block, now: float) -> str:
+        """The block is not what its address says: it is asked for again. Returns the inbox of the holder that must
+        have falsified it; empty if there were several, or if it was named before."""
+        part = self._checked.pop(block.cid, None)
+        if part is None:
+            return ""
+        giver = next(iter(block.givers)) if len(block.givers) == 1 else ""
+        named = giver in self.sources.false
+        if giver:
+            self.lose(giver, now, false=True)
+        part.restart()
+        self._parts[part.cid] = part
+        self._next.appendleft(part)
+        return "" if named else giver

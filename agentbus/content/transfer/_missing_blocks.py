@@ -1,0 +1,141 @@
+"""From a root to all blocks below it: what the store has, and what is missing. Runs in threads."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from .._cid import RAW, Cid, cid_of
+from .._dag import Link, links
+from ..store import BlockStore, Tree
+from ._model import Block
+
+AT_ONCE = 256
+"""Blocks that are looked up in the store together."""
+SMALL = 1 << 16
+"""Nodes and smaller blocks that are fetched on demand evict nothing, because the download may yet be refused."""
+
+
+class Checked(NamedTuple):
+    """A block that was checked. `below` are the links in it; None: it is not what its address says."""
+
+    block: Block
+    below: Sequence[Link] | None
+    stored: bool = True
+
+
+class Walk:
+    """Visits the blocks of some content, in the order of a file's bytes.
+
+    Args:
+        store: where blocks are and go.
+        tree: what they are added to.
+        number: its id.
+
+    Attributes:
+        done: bytes of the blocks that are there.
+        total: bytes of all, as the root's links say; 0 until it is there.
+        unsaved: bytes written since the last commit began; whoever commits resets it.
+        extra: the blocks that were stored on demand, without a visit.
+    """
+
+    def __init__(self, store: BlockStore, tree: Tree, number: int) -> None:
+        assert tree.root is not None
+        self._store = store
+        self._tree = tree
+        self._number = number
+        self._root = tree.root
+        self._left: list[tuple[Cid, int]] = [(tree.root, 0)]
+        self._fetched: set[Cid] = set()
+        self.extra: set[Cid] = set()
+        self._trusting = store.is_all_for(tree)
+        self.done = self.total = self.unsaved = 0
+
+    @property
+    def over(self) -> bool:
+        """Whether all blocks were visited."""
+        return not self._left
+
+    def check(self, blocks: Sequence[Block]) -> list[Checked]:
+        """Checks blocks that came, and writes the good ones. Several threads may call it at once: most of the time goes
+        to SHA-256, which runs in parallel.
+
+        Raises:
+            ContentInvalid: a block is what its address says, and no content.
+            ContentStoreFull.
+        """
+        checked: list[Checked] = []
+        for block in blocks:
+            below: Sequence[Link] | None = None
+            stored = False
+            if cid_of(block.cid.codec, block.data) == block.cid:
+                below, stored = links(block.cid, block.data), self._write(block)
+            checked.append(Checked(block, below, stored))
+        return checked
+
+    def _write(self, block: Block) -> bool:
+        if block.cid in self._fetched or (block.cid.codec == RAW and len(block.data) >= SMALL):
+            self._store.write(self._number, block.cid, block.data)
+            return True
+        return self._store.write_if_room(self._number, block.cid, block.data)
+
+    def take(self, checked: Checked) -> None:
+        """A block was checked. If the walk has asked for it, those below it are to be visited."""
+        cid, size = checked.block.cid, len(checked.block.data)
+        if checked.below is None:
+            return
+        if checked.stored:
+            self.unsaved += size
+        if cid in self._fetched:
+            self._fetched.discard(cid)
+            if checked.stored:
+                self._there(cid, size, checked.below)
+            else:
+                self._left.append((cid, size))
+        elif checked.stored:
+            self.extra.add(cid)
+
+    def look(self, room: int) -> list[tuple[Cid, int]]:
+        """Visits blocks until `room` are missing, or a few more. Returns these, with their sizes; 0 if unknown. Nothing
+        else may be called meanwhile, except `check`."""
+        missing: list[tuple[Cid, int]] = []
+        while self._left and len(missing) < room:
+            some = [self._left.pop() for _ in range(min(AT_ONCE, len(self._left), room))]
+            there = self._store.has([cid for cid, _ in some])
+            for (cid, size), has in zip(some, there, strict=True):
+                if cid in self._fetched:
+                    self.done += size
+                elif not (has and self._keep(cid, size)):
+                    self._fetched.add(cid)
+                    missing.append((cid, size))
+        return missing
+
+    def _there(self, cid: Cid, size: int, below: Sequence[Link]) -> None:
+        self.done += size
+        if cid == self._root:
+            self.total = size + sum(link.size for link in below)
+        self._left.extend((link.cid, link.size if link.cid.codec == RAW else 0) for link in reversed(below))
+
+    def _keep(self, cid: Cid, size: int) -> bool:
+        """Adds a block of the store to the tree, if its readers may read it. Returns False if it has to be fetched."""
+        trusted = self._trusting or cid in self.extra
+        if not (trusted or any(map(self._may_share, self._store.holds(cid, self._tree.realm)))):
+            return False
+        below: Sequence[Link] = ()
+        if cid.codec != RAW or not size:  # no link gives the size of a root
+            data = self._store.get(cid)
+            if data is None:
+                return False
+            below, size = links(cid, data), len(data)
+        if not self._store.keep(self._number, [cid])[0]:
+            return False
+        self._there(cid, size, below)
+        return True
+
+    def _may_share(self, other: Tree) -> bool:
+        """Whether all readers of this tree may read the blocks of another one. Else whoever knows a block's address
+        could read it: they would link to it in a tree of their own, and this node would fetch that."""
+        mine = self._tree
+        if other.realm != mine.realm:
+            return False
+        return not (other.readers or other.group) or (other.readers, other.group) == (mine.readers, mine.group)

@@ -1,0 +1,81 @@
+"""Tells who asks that this node has some content."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+
+from ...errors import AgentBusError, ContentFailed
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
+from ...observability.loggers import get_logger
+from .._cid import Cid
+from ..store import BlockStore
+from ..store._statements import others
+from ._codec import Held, held, read_query
+from ._uploader import Allowed
+
+QUESTIONS = 1024
+"""Questions that may wait. Who gets no answer asks again."""
+
+
+class Teller:
+    """One node's. The arguments are those of `Holder`."""
+
+    def __init__(self, port: Port, store: Callable[[], BlockStore], allowed: Allowed) -> None:
+        self._port = port
+        self._bus = port.bus
+        self._store = store
+        self._allowed = allowed
+        self._failure = ""
+        self._questions: deque[tuple[Cid, Inbound]] = deque()
+        self._telling: asyncio.Task[None] | None = None
+
+    def close(self) -> None:
+        """Answers no more."""
+        self._questions.clear()
+        if self._telling is not None:
+            self._telling.cancel()
+
+    def asked(self, inbound: Inbound) -> None:
+        """Somebody asks who has some content. Raises `SchemaMismatch`."""
+        inbox = inbound.inbox
+        if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox or len(self._questions) >= QUESTIONS:
+            return
+        self._questions.extend((read_query(payload), inbound) for payload in inbound.frame.payloads)
+        if self._telling is None:
+            name = f"{self._port.source}: content: tell who asks"
+            self._telling = self._bus.loop.create_task(self._tell(), name=name)
+
+    async def _tell(self) -> None:
+        try:
+            while self._questions:
+                root, inbound = self._questions.popleft()
+                try:
+                    answer = await asyncio.to_thread(self._find, root, inbound)
+                except ContentFailed as error:
+                    if str(error) != self._failure:
+                        self._failure = str(error)
+                        get_logger("agentbus", node=self._bus.node).warning(f"this node serves no content: {error}")
+                    continue
+                if answer is not None:
+                    with suppress(AgentBusError):  # there is no link: it will ask again
+                        self._port.notify(inbound.inbox, held(answer), _nobody)
+        finally:
+            self._telling = None
+
+    def _find(self, root: Cid, inbound: Inbound) -> Held | None:
+        store, realm = self._store(), self._bus.subjects.realm
+        for tree in store.holds(root, realm):
+            if tree.complete and self._allowed(inbound, [tree]):
+                origins = (each.origin for each in store.trees(root=root, realm=realm) if each.complete)
+                origin = next(filter(None, origins), b"")
+                more = others(store.statements(root=root, realm=realm), origin)
+                return Held(root, store.id, tree.readers, tree.group, origin, tuple(more))
+        return None
+
+
+def _nobody() -> None:
+    """The asker has gone."""

@@ -1,0 +1,292 @@
+"""Gives this node's content to others: sends the pieces that they ask for.
+
+Each asker drives its own transfer, so little waits here. The askers take turns, a batch each. Blocks are read in
+threads, and sent as fast as the connection takes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ...errors import AgentBusError
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
+from ...observability.loggers import get_logger
+from .._cid import Cid
+from ..store import BlockStore, Tree
+from ._codec import Request, piece_subject, read_request, shared_subject
+from ._congestion_window import MOST
+from ._model import UNIT, Piece
+from ._multicast_sender import Sharing, Way
+from ._served import ServedLeases
+
+BATCH = 1 << 20
+"""Bytes that are read for an asker before it is the next one's turn."""
+ASKERS = 1024
+"""Downloads that are served at once. Others ask again."""
+SHARED = 256
+"""Contents that are sent to many at once."""
+CHECKS = 8
+"""Rejected blocks that are checked at once. Further reports are ignored."""
+WAIT_S = 0.1
+"""Seconds between two looks at who is behind."""
+
+Allowed = Callable[[Inbound, Sequence[Tree]], bool]
+
+
+@dataclass(slots=True)
+class _Asker:
+    """A download that others run.
+
+    Attributes:
+        subject: begins the subjects of its pieces.
+        root: the content that it fetches.
+        inbound: its latest request, which says who asks.
+        pieces: what it waits for: the number of each piece, and how far the asker had heard when it asked.
+        waiting: their bytes.
+        more: whether it will ask for more.
+    """
+
+    subject: str
+    root: Cid
+    inbound: Inbound
+    pieces: deque[tuple[int, Piece, int]] = field(default_factory=deque[tuple[int, Piece, int]])
+    waiting: int = 0
+    more: bool = False
+
+
+class _Wanted(NamedTuple):
+    """A piece that is to be sent: to all that listen, if it is `shared`."""
+
+    number: int
+    piece: Piece
+    shared: bool
+
+
+class _Found(NamedTuple):
+    """Its bytes, and the size of its block; None: the asker does not get it."""
+
+    wanted: _Wanted
+    size: int | None
+    data: bytes
+
+
+class Holder:
+    """One node's.
+
+    Args:
+        port: sends its answers.
+        store: opens the store.
+        allowed: whether the sender of a message may read content that is in these trees. Called in threads.
+    """
+
+    def __init__(self, port: Port, store: Callable[[], BlockStore], allowed: Allowed) -> None:
+        self._port = port
+        self._bus = port.bus
+        self._store = store
+        self._allowed = allowed
+        self._askers: dict[str, _Asker] = {}
+        self._shared: dict[Cid, Sharing] = {}
+        self._news = asyncio.Event()
+        self._closed = False
+        self._leases = ServedLeases(self._bus.loop)
+        self._checks: dict[Cid, asyncio.Task[None]] = {}
+        self._sending: asyncio.Task[None] | None = None
+
+    def close(self) -> None:
+        """Answers no more. Those who ask for pieces are told, so that they ask others."""
+        self._closed = True
+        for asker in self._askers.values():
+            self._refuse(asker.subject, asker.pieces[0][0] if asker.pieces else 0)
+        self._askers.clear()
+        self._leases.close()
+        for check in self._checks.values():
+            check.cancel()
+        if self._sending is not None:
+            self._sending.cancel()
+
+    # -- pieces ----------------------------------------------------------------------------------------------------
+
+    def requested(self, inbound: Inbound) -> None:
+        """Somebody asks for pieces. Raises `SchemaMismatch`."""
+        inbox = inbound.inbox
+        if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox:
+            return
+        for payload in inbound.frame.payloads:
+            request = read_request(payload)
+            if self._closed:
+                self._refuse(f"{inbound.inbox}.{request.token}", request.first if request.pieces else 0)
+            else:
+                self._take(request, inbound)
+        self._news.set()
+        if self._askers and self._sending is None:
+            name = f"{self._port.source}: content: send"
+            self._sending = self._bus.loop.create_task(self._send(), name=name)
+
+    def _refuse(self, subject: str, number: int) -> None:
+        """Tells an asker that it does not get a piece, and so nothing from here."""
+        if number:
+            with suppress(AgentBusError):
+                self._bus.transport.send(piece_subject(subject, number, None), b"")
+
+    def _take(self, request: Request, inbound: Inbound) -> None:
+        subject = f"{inbound.inbox}.{request.token}"
+        self._hear(subject, request)
+        if request.rejected is not None:
+            self._rejected(request.rejected, inbound)
+        self._leases.renew(subject)
+        asker = self._askers.get(subject)
+        if not (request.more or request.pieces or (asker and asker.pieces)):
+            self._leases.end(subject)
+        if asker is None:
+            if len(self._askers) >= ASKERS or not request.pieces:
+                return
+            asker = self._askers[subject] = _Asker(subject, request.root, inbound)
+        asker.inbound, asker.more = inbound, request.more
+        heard = request.heard.position if request.heard is not None else 0
+        for number, piece in enumerate(request.pieces, request.first):
+            if asker.waiting >= 2 * MOST:  # nobody who keeps the rules waits for so much
+                return
+            asker.pieces.append((number, piece, heard))
+            asker.waiting += max(piece.length, UNIT)
+
+    def _rejected(self, cid: Cid, inbound: Inbound) -> None:
+        if cid not in self._checks and len(self._checks) < CHECKS:
+            check = asyncio.to_thread(self._check, cid, inbound)
+            self._checks[cid] = self._bus.loop.create_task(check, name=f"{self._port.source}: content: check a block")
+            self._checks[cid].add_done_callback(lambda _: self._checks.pop(cid))
+
+    def _check(self, cid: Cid, inbound: Inbound) -> None:
+        """Checks a block that an asker has rejected. A damaged one is not served again. Runs in a thread."""
+        with suppress(AgentBusError, OSError):
+            store = self._store()
+            trees = store.holds(cid, self._bus.subjects.realm)
+            if not (trees and self._allowed(inbound, trees)):
+                return
+            log = get_logger("agentbus", node=self._bus.node, block=str(cid), rejected_by=inbound.frame.source)
+            if store.get(cid) is not None:
+                log.warning("another node rejected a block that is intact in this store")
+            else:
+                log.error(
+                    "a block is damaged on this disk. Run `agentbus content verify --repair`, or add the content again",
+                    content=", ".join(dict.fromkeys(str(tree.root) for tree in trees)),
+                    store=str(store.folder),
+                )
+
+    async def _protect(self, asker: _Asker, found: Sequence[_Found]) -> None:
+        """Holds a lease while the asker needs more than was just read. The lease ends before the last piece leaves."""
+        needed = asker.more or asker.pieces
+        if needed and asker.subject not in self._leases and len(self._leases) < ASKERS and found[0].size is not None:
+            self._leases.add(asker.subject, await asyncio.to_thread(lambda: self._store().lease(asker.root)))
+        if not (asker.more or asker.pieces):
+            self._leases.end(asker.subject)
+
+    def _hear(self, subject: str, request: Request) -> None:
+        """Notes whether an asker also hears what is sent to many."""
+        sharing = self._shared.get(request.root)
+        if request.heard is None:
+            if sharing is not None:
+                sharing.leave(subject)
+                if not len(sharing):
+                    del self._shared[request.root]
+            return
+        if sharing is None:
+            if len(self._shared) >= SHARED:
+                del self._shared[next(iter(self._shared))]
+            sharing = self._shared[request.root] = Sharing()
+        sharing.tell(subject, *request.heard, self._bus.loop.time())
+
+    async def _send(self) -> None:
+        """Serves all askers in turn."""
+        try:
+            while self._askers:
+                self._news.clear()
+                waits = True
+                for subject, asker in list(self._askers.items()):
+                    batch = self._batch(asker)
+                    if batch:
+                        waits = False
+                        found = await asyncio.to_thread(self._read, asker.inbound, batch)
+                        with suppress(AgentBusError):  # the link is lost: the asker will ask again
+                            await self._protect(asker, found)
+                            await self._give(asker, found)
+                    elif not asker.pieces:
+                        self._askers.pop(subject, None)
+                        waits = False
+                if waits:
+                    await self._wait()
+        finally:
+            self._sending = None
+
+    async def _wait(self) -> None:
+        """All askers wait for one that is behind. One that is much slower has to leave what is sent to many."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_S):
+                await self._news.wait()
+        now = self._bus.loop.time()
+        for sharing in self._shared.values():
+            for subject in sharing.slow(now):
+                with suppress(AgentBusError):
+                    self._bus.transport.send(piece_subject(subject, 0, None), b"")
+
+    def _batch(self, asker: _Asker) -> list[_Wanted]:
+        """The next pieces for an asker, without those that are on their way to all."""
+        batch: list[_Wanted] = []
+        sharing, now = self._shared.get(asker.root), self._bus.loop.time()
+        size = ahead = 0
+        while asker.pieces and size < BATCH:
+            number, piece, heard = asker.pieces[0]
+            way = Way.ALONE if sharing is None else sharing.way(asker.subject, piece, heard, now, ahead)
+            if way is Way.WAIT:
+                break
+            asker.pieces.popleft()
+            length = max(piece.length, UNIT)
+            asker.waiting -= length
+            if way is not Way.SENT:
+                size += length
+                ahead += length if way is Way.ALL else 0
+                batch.append(_Wanted(number, piece, way is Way.ALL))
+        return batch
+
+    def _read(self, inbound: Inbound, batch: Sequence[_Wanted]) -> list[_Found]:
+        """Runs in a thread."""
+        store, realm, limit = self._store(), self._bus.subjects.realm, self._bus.transport.max_payload
+        found: list[_Found] = []
+        last: Cid | None = None
+        span: tuple[int, int, int] | None = None
+        for_all = False
+        for wanted in batch:
+            cid, at, length, _ = wanted.piece
+            if cid != last:
+                trees = store.holds(cid, realm)
+                span = store.span(cid) if trees and self._allowed(inbound, trees) else None
+                for_all = any(not (tree.readers or tree.group) for tree in trees)
+                last = cid
+            if span is None:
+                found.append(_Found(wanted._replace(shared=False), None, b""))
+                continue
+            file, offset, size = span
+            count = max(0, min(length, limit, size - at))
+            data = os.pread(file, count, offset + at) if count else b""
+            found.append(_Found(wanted._replace(shared=wanted.shared and for_all and count > 0), size, data))
+        return found
+
+    async def _give(self, asker: _Asker, found: Sequence[_Found]) -> None:
+        bus = self._bus
+        for (number, piece, shared), size, data in found:
+            if bus.transport.congested:
+                await bus.transport.writable()
+            sharing = self._shared.get(asker.root) if shared else None
+            if sharing is None or size is None:
+                subject = piece_subject(asker.subject, number, size)
+            else:
+                position = sharing.share(piece, size)
+                subject = shared_subject(bus.subjects, asker.root, bus.inbox, piece, size, position)
+            bus.transport.send(subject, data)
+            await asyncio.sleep(0)  # what is sent by itself in a turn is written without a copy
