@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from .content._service import Content as Content
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
-    from .conversations.tools.finding import Wanted as Wanted
+    from .conversations.tools._remote_tools import Wanted as Wanted
     from .messaging._dead_letters import DeadLetters as DeadLetters
 else:
     _MODULES = {
@@ -41,7 +41,7 @@ else:
         "Random": "random",
         "Session": "agentbus.conversations.sessions",
         "Strategy": "agentbus.agents._bidding_policies",
-        "Wanted": "agentbus.conversations.tools.finding",
+        "Wanted": "agentbus.conversations.tools._remote_tools",
     }
 
     def __getattr__(name):

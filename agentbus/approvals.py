@@ -2,7 +2,7 @@
 
 A node holds such a call back (`runtime._approval_worker`) and asks a desk, `agentbus.security.approvals`. The desk
 decides who may approve, and verifies it. Tools of language models wait for a desk, too
-(`conversations.tools.approving`). Pure.
+(`conversations.tools._approvals`). Pure.
 
 An approval is a name such as ``"payments"``. `two_of` makes one of several, as text: ``"two_of.treasurer.auditor"``.
 """

@@ -18,7 +18,7 @@ from statistics import median
 from rich.console import Console
 from rich.table import Table
 
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 
 from .broker import nats_server
 from .conversing_kills import Outcome, ground

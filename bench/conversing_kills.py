@@ -18,7 +18,7 @@ from typing import Any
 
 from agentbus import Node
 from agentbus.conversations import Ask, Part
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 from agentbus.storage.turns.journal import key_of
 from agentbus.storage.turns.shelf import Shelf
 

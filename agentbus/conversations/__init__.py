@@ -21,11 +21,11 @@ try:
 except ModuleNotFoundError:
     raise ConfigurationError("conversations need pydantic: pip install 'agentbus-network[models]'") from None
 
+from ._chat_values import Call, Said, Usage
+from ._codec import Ask, Attachment, Part
+from ._model_agent import Model
+from ._remote_errors import AnswerInvalid
 from .budgets import Budget, BudgetWarning, declare
-from .chat import Call, Said, Usage
-from .codec import Ask, Attachment, Part
-from .declaring import Model
-from .failures import AnswerInvalid
 from .sessions import Overflow, Session, SessionFull, SessionLost, delete_session, list_sessions, session
 from .tools import tool, wanted
 

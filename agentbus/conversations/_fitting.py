@@ -12,14 +12,14 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 
 from ..errors import ModelRefused
+from ._chat_values import Heard, Offer, Progress, Provider, Said, Usage
+from ._durable_steps import Memory
 from ._repair import repaired, unanswered, unread, withholding
 from ._sizes import Scale, bytes_of, request_size, shared, size_of
-from .chat import Heard, Offer, Progress, Provider, Said, Usage
 from .models._overflow import overflow_of
 from .sessions import Session, SessionFull
 from .sessions._attachments import without_images
-from .sessions.shortening import oldest
-from .steps import Memory
+from .sessions._truncation import oldest
 
 UNLIMITED = 1 << 60
 CERTAINLY = 1.5

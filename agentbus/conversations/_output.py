@@ -11,7 +11,7 @@ from pydantic import PydanticUserError, TypeAdapter, ValidationError
 from .._validation import shown
 from ..errors import DefinitionError
 from ..messaging._serialization import clip
-from .tools.protobuf import readable
+from .tools._protobuf_schema import readable
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from .chat import Said
-from .sessions.joining import NO_RESULT
+from ._chat_values import Said
+from .sessions._history_repair import NO_RESULT
 
 NO_ANSWER = Said("assistant", "(no answer)")
 """Stands for an answer that is empty or missing."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from .chat import Offer, Said
+from ._chat_values import Offer, Said
 
 AROUND = 16
 """Bytes, or tokens at most, that a server adds around each message and tool."""

@@ -11,13 +11,13 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 
 from ..errors import AnswerCutOff, ModelRefused
+from ._chat_values import Call, Provider, Said
 from ._fitting import Window
 from ._repair import repaired
 from ._sizes import Scale, bytes_of, cut, head, request_size, size_of
-from .chat import Call, Provider, Said
 from .models._overflow import overflow_of
 from .sessions._attachments import without_images
-from .sessions.history import ASKED
+from .sessions._session import ASKED
 
 SUMMARIZE = (
     "Summarize the conversation so far in a few sentences, for yourself: what the user wants, what was found out and"

@@ -10,8 +10,8 @@ from pydantic import BaseModel, Field
 
 from agentbus import Agent, Message, rpc
 from agentbus.conversations import AnswerInvalid, Ask, Model, Part
-from agentbus.conversations.models.scripted_server import Chunk
-from agentbus.conversations.sharing.codec import AskModel, ModelPiece
+from agentbus.conversations.models._scripted_server import Chunk
+from agentbus.conversations.sharing._codec import AskModel, ModelPiece
 from agentbus.errors import AnswerBroken, DefinitionError, ModelUnavailable, NotRecorded, SchemaMismatch
 from agentbus.testing import Simulation
 

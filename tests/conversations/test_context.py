@@ -3,8 +3,8 @@
 import pytest
 
 from agentbus.conversations import Said, SessionFull, Usage
-from agentbus.conversations.models.scripted_server import Fault
-from agentbus.conversations.talking import SUMMARIZE
+from agentbus.conversations._tool_loop import SUMMARIZE
+from agentbus.conversations.models._scripted_server import Fault
 from agentbus.errors import AnswerCutOff, ModelRefused
 
 from .world import call, chatting, in_order, refusal

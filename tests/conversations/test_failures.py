@@ -8,10 +8,10 @@ import pytest
 from agentbus import Agent, rpc
 from agentbus.conversations import Ask, Call, Model, Part, Said, SessionFull
 from agentbus.conversations._repair import NO_ANSWER, WITHHELD
+from agentbus.conversations.models._scripted_server import Fault
 from agentbus.conversations.models._validation import refusal as strict_refusal
-from agentbus.conversations.models.scripted_server import Fault
 from agentbus.conversations.sessions import read_session
-from agentbus.conversations.sessions.joining import NO_RESULT
+from agentbus.conversations.sessions._history_repair import NO_RESULT
 from agentbus.errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelRefused, ModelUnavailable
 from agentbus.testing import Simulation
 

@@ -7,7 +7,7 @@ import pytest
 from agentbus import Node
 from agentbus.conversations import Ask, Budget, Model, Part, declare
 from agentbus.conversations.budgets import Tills, list_budgets
-from agentbus.conversations.models.scripted_server import Chunk, ScriptedServer
+from agentbus.conversations.models._scripted_server import Chunk, ScriptedServer
 from agentbus.errors import AnswerCutOff, ModelRefused
 
 from ..waiting import until

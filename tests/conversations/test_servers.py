@@ -7,9 +7,9 @@ import re
 import pytest
 
 from agentbus.conversations import Budget, Model
-from agentbus.conversations.chat import Call, Said
+from agentbus.conversations._chat_values import Call, Said
 from agentbus.conversations.models._events import LARGEST_EVENT
-from agentbus.conversations.models.scripted_server import Chunk, Fault
+from agentbus.conversations.models._scripted_server import Chunk, Fault
 from agentbus.errors import AnswerCutOff, ModelRefused
 
 from .test_paying import BUDGET, limit_of

@@ -10,7 +10,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.conversations import Ask, Part
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, say, waiting
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from agentbus import Agent, Context, Node, on_start
 from agentbus.conversations import Model
-from agentbus.conversations.models.scripted_server import Fault, ScriptedServer
+from agentbus.conversations.models._scripted_server import Fault, ScriptedServer
 from agentbus.conversations.sessions import read_session
 
 OUTAGE = Fault(status=503, headers={"x-should-retry": "false"})

@@ -8,7 +8,7 @@ from typing import Any
 
 from agentbus._subjects import check_name
 from agentbus.conversations import budgets
-from agentbus.conversations.budgets.model import Unit, amount
+from agentbus.conversations.budgets._model import Unit, amount
 
 from .. import _output as output
 from .._temporary_node import a_node

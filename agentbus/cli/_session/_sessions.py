@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from agentbus._subjects import check_name
 from agentbus.conversations import sessions
-from agentbus.conversations.chat import Said
+from agentbus.conversations._chat_values import Said
 from agentbus.errors import AgentNotFound
 from agentbus.observability._terminal import listed_name
 

@@ -75,7 +75,7 @@ def _sentence(message: SentMessage, realm: str) -> str:
         case "ev" | "log":
             said = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
             said += f" to {topic}" if topic else ""
-        case "does":  # no message: see `agentbus.conversations.acts`
+        case "does":  # no message: see `agentbus.conversations._activity_records`
             said = f"{sender} {place}"
         case _:
             said = f"{sender} sends {message.type}"

@@ -10,11 +10,11 @@
 
 from __future__ import annotations
 
-from .codec import BudgetWarning
-from .listing import BudgetInfo, free, list_budgets
-from .model import Budget, Price
-from .reserving import Spending, declare, reserve
-from .tills import Tills
+from ._balance_registry import Tills
+from ._codec import BudgetWarning
+from ._listing import BudgetInfo, free, list_budgets
+from ._model import Budget, Price
+from ._reservations import Spending, declare, reserve
 
 __all__ = [
     "Budget",

@@ -6,6 +6,6 @@ answers. `scripted_server` is a server for tests and demos.
 
 from __future__ import annotations
 
-from .declaration import Model
+from ._declaration import Model
 
 __all__ = ["Model"]

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, cast
 
+from ._chat_format import Form, is_shallow
 from ._overflow import overflow_of
-from .form import Form, is_shallow
 
 if TYPE_CHECKING:
     from openai import APIError

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from .form import Form, is_shallow
+from ._chat_format import Form, is_shallow
 
 PROSE = frozenset({"reasoning_content", "reasoning", "reasoning_text", "thinking", "text", "summary", "content"})
 """The fields whose strings are pieces of one text. Other strings may be repeated in each chunk."""

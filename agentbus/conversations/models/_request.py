@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ..chat import Offer, Options, Said
+from .._chat_values import Offer, Options, Said
+from ._chat_format import Form, messages_of, tools_of
 from ._dialect import REASONING, Dialect
 from ._extras import Fields
-from .form import Form, messages_of, tools_of
 
 EMPTY = "(empty message)"
 

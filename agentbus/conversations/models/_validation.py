@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any, cast
 
-from .form import Form
+from ._chat_format import Form
 
 MAY_FOLLOW = {
     "": ("system", "user"),

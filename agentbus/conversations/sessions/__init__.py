@@ -7,9 +7,9 @@
 
 from __future__ import annotations
 
-from .history import Session, Summarize
-from .model import Overflow, SessionFull, SessionInfo, SessionLost
-from .opening import delete_session, list_sessions, read_session, session
+from ._model import Overflow, SessionFull, SessionInfo, SessionLost
+from ._open_and_list import delete_session, list_sessions, read_session, session
+from ._session import Session, Summarize
 
 __all__ = [
     "Overflow",

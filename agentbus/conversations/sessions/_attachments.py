@@ -28,8 +28,8 @@ from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMis
 from ...messaging._bus import Bus
 from ...storage.store import Store
 from ...storage.turns.context import TurnContext
-from ..chat import Image, Said
-from ..codec import Attachment
+from .._chat_values import Image, Said
+from .._codec import Attachment
 
 MEDIA_TYPES = ("image/png", "image/jpeg", "image/gif", "image/webp")
 LARGEST = 20 << 20

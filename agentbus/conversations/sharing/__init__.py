@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from .asking import SharedModel
-from .hosting import HostedModel
+from ._client import SharedModel
+from ._host import HostedModel
 
 __all__ = ["HostedModel", "SharedModel"]

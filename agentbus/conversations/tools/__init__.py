@@ -5,9 +5,9 @@
 * `toolbox` makes the tools of one turn of functions, methods, and what `wanted` says.
 """
 
-from .calling import Tool, as_tool
-from .finding import find, wanted
-from .marking import tool
-from .turn import Toolbox, toolbox
+from ._decorator import tool
+from ._function_tool import Tool, as_tool
+from ._remote_tools import find, wanted
+from ._toolbox import Toolbox, toolbox
 
 __all__ = ["Tool", "Toolbox", "as_tool", "find", "tool", "toolbox", "wanted"]

@@ -13,7 +13,7 @@ from typing import Any
 
 from agentbus import Node
 from agentbus.conversations import Ask, Model, Part
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 from agentbus.demos.selfhealing.crew import Crew
 from agentbus.membership import Membership, local
 from agentbus.testing import Cluster

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from agentbus import Context
-from agentbus.conversations.tools.codec import ToolApproval
+from agentbus.conversations.tools._codec import ToolApproval
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
     AnswerReply,

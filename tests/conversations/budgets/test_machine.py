@@ -9,8 +9,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from agentbus.conversations.budgets.machine import Share, allowed
-from agentbus.conversations.budgets.model import Account, Hold
+from agentbus.conversations.budgets._machine import Share, allowed
+from agentbus.conversations.budgets._model import Account, Hold
 
 LIMIT = 100
 

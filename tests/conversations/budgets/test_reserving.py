@@ -8,8 +8,8 @@ import pytest
 
 from agentbus import Agent, Context, on_start, rpc
 from agentbus.conversations import Ask, Part
+from agentbus.conversations._chat_values import Usage
 from agentbus.conversations.budgets import Budget, declare, list_budgets, reserve
-from agentbus.conversations.chat import Usage
 from agentbus.errors import BudgetExceeded, ConfigurationError, StorageFailed
 from agentbus.runtime._node import Node
 from agentbus.testing import Simulation
@@ -249,7 +249,7 @@ def test_a_budget_says_what_is_wrong_with_it(limits: dict[str, object], text: st
 
 
 def test_cents_are_counted_exactly() -> None:
-    from agentbus.conversations.budgets.model import cost
+    from agentbus.conversations.budgets._model import cost
 
     assert cost("cents", Usage(3, 5), (0.1, 7.5), "b") == 38  # 0.3 and 37.5 millionths, rounded up
     assert cost("cents", Usage(10**6, 10**6), (250, 1000), "b") == 1250 * 10**6

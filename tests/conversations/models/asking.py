@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
-from agentbus.conversations.chat import Heard, Offer, Provider, Said
+from agentbus.conversations._chat_values import Heard, Offer, Provider, Said
 from agentbus.conversations.models import Model
-from agentbus.conversations.models.calling import Function
-from agentbus.conversations.models.declaration import OpenModel
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._declaration import OpenModel
+from agentbus.conversations.models._function_model import Function
+from agentbus.conversations.models._scripted_server import ScriptedServer
 
 KEY = "sk-a-key-of-nobody-0123456789"
 HELLO = (Said("system", "Be brief."), Said("user", "Hello"))

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from openai.types.chat import ChatCompletionChunk
 
-from agentbus.conversations.chat import Call, Heard, Usage
-from agentbus.conversations.models.assembling import Assembly
+from agentbus.conversations._chat_values import Call, Heard, Usage
+from agentbus.conversations.models._stream_assembly import Assembly
 from agentbus.errors import AnswerBroken, AnswerCutOff, ModelFailed
 
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations.chat import Call, Said, Usage
+from agentbus.conversations._chat_values import Call, Said, Usage
 from agentbus.conversations.models import Model
-from agentbus.conversations.models.calling import Function
+from agentbus.conversations.models._function_model import Function
 from agentbus.errors import ConfigurationError, DefinitionError
 
 from .asking import HELLO, LOOKUP, answer

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models.characters import Characters
+from agentbus.conversations.models._surrogate_pairs import Characters
 
 
 @pytest.mark.parametrize(

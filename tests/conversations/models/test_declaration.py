@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from agentbus.conversations.models import Model
-from agentbus.conversations.models.declaration import OpenModels
+from agentbus.conversations.models._declaration import OpenModels
 from agentbus.errors import ConfigurationError, DefinitionError
 from agentbus.limits import Rate
 

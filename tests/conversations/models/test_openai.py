@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations.chat import Call, Said, Usage
-from agentbus.conversations.models import Model, openai
-from agentbus.conversations.models.calling import Function
-from agentbus.conversations.models.scripted_server import Fault, ScriptedServer
+from agentbus.conversations._chat_values import Call, Said, Usage
+from agentbus.conversations.models import Model
+from agentbus.conversations.models import _openai_client as openai
+from agentbus.conversations.models._function_model import Function
+from agentbus.conversations.models._scripted_server import Fault, ScriptedServer
 from agentbus.errors import (
     AnswerBroken,
     AnswerCutOff,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations.chat import Call, Heard, Offer, Said, Usage
+from agentbus.conversations._chat_values import Call, Heard, Offer, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.errors import AnswerBroken, ConfigurationError, NotRecorded
 from agentbus.testing.simulation import Simulation

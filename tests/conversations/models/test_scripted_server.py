@@ -9,9 +9,10 @@ import sys
 import pytest
 from openai import AsyncOpenAI
 
-from agentbus.conversations.chat import Call, Said, Usage
-from agentbus.conversations.models import Model, scripted_server
-from agentbus.conversations.models.scripted_server import Chunk, Fault, ScriptedServer
+from agentbus.conversations._chat_values import Call, Said, Usage
+from agentbus.conversations.models import Model
+from agentbus.conversations.models import _scripted_server as scripted_server
+from agentbus.conversations.models._scripted_server import Chunk, Fault, ScriptedServer
 from agentbus.errors import AnswerBroken, ModelUnavailable
 
 from .asking import LOOKUP, answer, served

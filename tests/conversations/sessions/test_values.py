@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.conversations.chat import Call, Said
-from agentbus.conversations.sessions.codec import FORMAT, decode, decode_head, encode, encode_head
-from agentbus.conversations.sessions.joining import NO_RESULT, closing, joined, open_calls
-from agentbus.conversations.sessions.model import Head
-from agentbus.conversations.sessions.naming import check_session, key_of
-from agentbus.conversations.sessions.shortening import oldest
+from agentbus.conversations._chat_values import Call, Said
+from agentbus.conversations.sessions._codec import FORMAT, decode, decode_head, encode, encode_head
+from agentbus.conversations.sessions._history_repair import NO_RESULT, closing, joined, open_calls
+from agentbus.conversations.sessions._keys import check_session, key_of
+from agentbus.conversations.sessions._model import Head
+from agentbus.conversations.sessions._truncation import oldest
 from agentbus.errors import CheckpointInvalid, ConfigurationError, SubjectError
 
 ASKS = Said("assistant", "", (Call("1", "look", "{}"), Call("2", "look", "{")))

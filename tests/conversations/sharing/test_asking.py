@@ -12,7 +12,7 @@ import pytest
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Budget, Model, Part, declare
 from agentbus.conversations.budgets import list_budgets
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 from agentbus.errors import (
     AgentStopped,
     BudgetExceeded,

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Context, rpc
 from agentbus.conversations import Ask, Model, Part
-from agentbus.conversations.sharing.codec import AskModelOnce, ModelPiece
-from agentbus.conversations.talking import SUMMARIZE
+from agentbus.conversations._tool_loop import SUMMARIZE
+from agentbus.conversations.sharing._codec import AskModelOnce, ModelPiece
 from agentbus.errors import AgentBusError, Unauthorized
 from agentbus.testing import Simulation
 

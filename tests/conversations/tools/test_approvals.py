@@ -14,7 +14,7 @@ from agentbus import Agent, Context, Node, rpc
 from agentbus.approvals import Question, Settle
 from agentbus.conversations import Ask, Model, Part, tool, two_of
 from agentbus.conversations.tools import find
-from agentbus.conversations.tools.turn import toolbox
+from agentbus.conversations.tools._toolbox import toolbox
 from agentbus.errors import ConfigurationError, DefinitionError
 from agentbus.security import KeyPair
 from agentbus.security.approvals import Approvals, ApprovalsConfig

@@ -7,9 +7,9 @@ from typing import Annotated, Any
 import pytest
 from pydantic import AfterValidator, Field
 
-from agentbus.conversations.chat import Call
+from agentbus.conversations._chat_values import Call
 from agentbus.conversations.tools import as_tool, toolbox
-from agentbus.conversations.tools.docstrings import read_docstring
+from agentbus.conversations.tools._docstrings import read_docstring
 
 from .world import Talker, Title, simulated
 

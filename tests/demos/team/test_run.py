@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus.conversations.models.scripted_server import ScriptedServer
+from agentbus.conversations.models._scripted_server import ScriptedServer
 from agentbus.demos.team.options import parse
 from agentbus.demos.team.script import script
 from tests.demos.learn.test_run import nothing_is_left

@@ -1,0 +1,279 @@
+"""The steps of a turn as the journal of a durable one keeps them: what was done and paid for is not done again."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, suppress
+from typing import Any
+
+from ..agents._context import Context
+from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
+from ..storage.turns import step_in_pieces
+from ..storage.turns.context import TurnContext
+from ..storage.turns.shelf import Shelf
+from ._chat_values import Call, Extra, Heard, Offer, Progress, Provider, Said, Usage
+from ._remote_errors import KINDS, own_errors
+from ._repair import withholding
+from ._sizes import bytes_of, head
+from .models._extras import without_reasoning
+from .sessions import Session
+from .sessions._history_repair import joined
+from .tools import Toolbox
+
+AGAIN = ["again"]
+FOR_RESULT = 160
+"""Bytes that each tool call leaves for its result."""
+PROGRESS_BYTES = 256
+"""Progress is passed on in portions of this size."""
+_UNLIMITED = 1 << 60
+
+
+async def answered(
+    ctx: Context,
+    model: Provider,
+    said: Sequence[Said],
+    offers: Sequence[Offer],
+    longest: int = 0,
+    *,
+    kept: bool = False,
+    room: int = _UNLIMITED,
+    too_long: AgentBusError | None = None,
+) -> AsyncGenerator[Heard | None, None]:
+    """A model's answer, piece by piece. None: its process has died in the middle, and the answer begins anew.
+
+    Args:
+        ctx: of the turn.
+        model: answers.
+        said: what was said so far.
+        offers: the tools that the model may call.
+        longest: tokens of the answer; 0: the model's own limit.
+        kept: whether another node keeps the answer for the process that continues the turn.
+        room: bytes at which the answer is cut off.
+        too_long: is raised then.
+    """
+    failure: AgentBusError | None = None
+    allowance = _Allowance(room, await step_room(ctx), too_long)
+
+    async def ask() -> AsyncGenerator[Any, None]:
+        nonlocal failure
+        try:
+            async with aclosing(allowance.applied(model.chat(said, offers, longest))) as pieces:
+                async for piece in pieces:
+                    yield _plain(piece)
+        except AgentBusError as error:
+            # A step that raises loses its pieces. The next process needs them, because they stay in the history.
+            if type(error) not in KINDS.values():
+                raise
+            failure = error
+            yield ["error", type(error).__name__, str(error)[:2000]]
+
+    with own_errors():
+        async with aclosing(step_in_pieces(ctx, "ask the model", ask, again=None if kept else AGAIN)) as pieces:
+            async for piece in pieces:
+                if not isinstance(piece, str) and piece[0] == "error":
+                    failure = failure or KINDS.get(piece[1], ModelFailed)(piece[2])
+                else:
+                    yield None if piece == AGAIN else _heard(piece)
+    if failure is not None:
+        raise failure
+
+
+async def called(ctx: Context, box: Toolbox, call: Call) -> str:
+    """The result of a tool call."""
+    return await ctx.step(f"call {call.name}", box.call, call, ctx)
+
+
+async def step_room(ctx: Context) -> int:
+    """Bytes of JSON that the result of one step may have."""
+    if not isinstance(ctx, TurnContext):
+        return _UNLIMITED
+    return (await _shelf(ctx).bucket()).max_value - (32 << 10)  # the rest is for the usage and an error
+
+
+async def goes_on(ctx: Context) -> bool:
+    """Whether another process will continue this turn, which is being interrupted here."""
+    if not isinstance(ctx, TurnContext):
+        return False
+    journal = await _shelf(ctx).journal(ctx.me, ctx.message_id)
+    return (await journal.read()).ended is None
+
+
+def _shelf(ctx: Context) -> Shelf:
+    return ctx._port().bus.shared(Shelf)  # pyright: ignore[reportPrivateUsage]
+
+
+class _Allowance:
+    """Cuts an answer off where its session, or the step of a journal, could not hold more of it."""
+
+    def __init__(self, room: int, journal: int, too_long: AgentBusError | None) -> None:
+        self._room = self._left = room
+        self._journal = self._journal_left = journal
+        self._too_long = too_long
+
+    async def applied(self, answer: AsyncGenerator[Heard | None, None]) -> AsyncGenerator[Heard | None, None]:
+        """The pieces that fit. The unknown fields come last, because they get only the room that is left."""
+        extra, progress = "", 0
+        async with aclosing(answer):
+            async for piece in answer:
+                if isinstance(piece, Extra):
+                    extra = piece.fields
+                    continue
+                progress += piece.size if isinstance(piece, Progress) else 0
+                if progress >= (PROGRESS_BYTES if isinstance(piece, Progress) else 1):
+                    self._take(Progress(progress), 0)
+                    yield Progress(progress)
+                    progress = 0
+                if isinstance(piece, Progress):
+                    continue
+                if piece is None:
+                    self._left, extra = self._room, ""
+                if (error := self._exceeded(piece)) is not None:
+                    if isinstance(piece, str) and (rest := head(piece, min(self._left, self._journal_left // 6))):
+                        yield rest
+                    raise error
+                yield piece
+        if extra and (fitting := self._fitting(extra) or self._fitting(without_reasoning(extra))):
+            yield fitting
+
+    def _exceeded(self, piece: str | Call | Usage | None) -> AgentBusError | None:
+        if piece is None or isinstance(piece, Usage):
+            return None
+        text = piece if isinstance(piece, str) else piece.id * 2 + piece.name + piece.arguments
+        size = bytes_of(text) + (0 if isinstance(piece, str) else FOR_RESULT)
+        if self._take(piece, size):
+            return None
+        if size > self._left and self._too_long is not None:
+            return self._too_long
+        return AnswerCutOff(
+            f"the answer was cut off, because a durable turn stores {self._journal} bytes of one answer"
+        )
+
+    def _fitting(self, fields: str) -> Extra | None:
+        size = bytes_of(fields)
+        return Extra(fields) if fields and size <= self._room // 2 and self._take(Extra(fields), size) else None
+
+    def _take(self, piece: Heard, size: int) -> bool:
+        written = 0 if self._journal == _UNLIMITED else len(json.dumps(_plain(piece))) + 2
+        if size > self._left or written > self._journal_left:
+            return False
+        self._left -= size
+        self._journal_left -= written
+        return True
+
+
+class Memory:
+    """Adds the messages of a turn to its session, each once, whatever processes the turn has. Made by `begin`.
+
+    The question waits here until the model answers it, so a question that is refused never reaches the session.
+    """
+
+    def __init__(self, session: Session, place: int) -> None:
+        self._session = session
+        self._place = place  # of the turn's next message
+        self._durable = isinstance(session.ctx, TurnContext)
+        self._pending: tuple[Said, ...] = ()
+        self._latest: tuple[Said, ...] = ()  # the question, and the last round of tool calls
+        self._draft: tuple[Sequence[Said], tuple[Said, ...]] | None = None  # a stored history, and its replacement
+
+    @classmethod
+    async def begin(cls, session: Session) -> Memory:
+        """Notes where the turn's messages begin."""
+        return cls(session, await session.ctx.step("begin to talk", len, session.said))
+
+    @property
+    def coming(self) -> Sequence[Said]:
+        """The messages that are not stored yet."""
+        return self._pending
+
+    def hold(self, question: Said) -> None:
+        """Keeps the turn's question until the next `add`."""
+        self._latest = joined((), [question])
+        if self._durable and tuple(self._session.said[self._place : self._place + 1]) == self._latest:
+            self._place += 1  # a process that has died has stored it
+        else:
+            self._pending = self._latest
+
+    def history(self) -> tuple[Said, ...]:
+        """The messages that the model is to answer."""
+        there = tuple(self._session.said)
+        if self._durable and not self._pending and there[-1:] != self._latest[-1:]:
+            self._pending = self._latest  # another turn used the session while this one had no process
+            self._place = len(there)
+        return there + joined(there, self._pending)
+
+    def propose(self, history: tuple[Said, ...]) -> None:
+        """The model has accepted this changed form of `history()`, which the next `add` stores."""
+        self._draft = self._session.said, history[: len(history) - len(self._pending)]
+
+    async def accept(self) -> None:
+        """Stores the question, because the answer has begun. A durable turn has the question in its journal, and must
+        leave the session as it is until the answer is there, too."""
+        if not self._durable and self._pending:
+            await self.add()
+
+    async def add(self, *said: Said) -> None:
+        """Adds messages, unless a process that has died since has done it. Raises as `Session.add`."""
+        self._pending += said
+        if said:
+            earlier = self._latest if said[0].role == "tool" else self._latest[:1]
+            self._latest = joined((), (*earlier, *said))
+        with own_errors():
+            self._place = await self._session.ctx.step("store messages", self._store)
+        self._pending, self._draft = (), None
+
+    async def close(self, *said: Said) -> None:
+        """Adds the last messages of an interrupted turn. This asks no model for a summary, and makes no step."""
+        await self._session.settle()
+        if self._stored_until() is not None:  # by the write that was interrupted
+            self._pending, self._place = (), len(self._session.said)
+        self._pending += said
+        await self._store(shorten=False)
+
+    async def withdraw(self) -> None:
+        """Makes sure that the question is not sent again."""
+        there = self._session.said
+        self._pending, self._draft = (), None
+        if not self._durable and there and there[-1] == self._latest[0]:
+            await self._session.replace(withholding(there, [len(there) - 1]))
+
+    async def _store(self, *, shorten: bool = True) -> int:
+        session = self._session
+        if (end := self._stored_until()) is not None:
+            return end
+        base = self._draft[1] if self._draft and self._draft[0] is session.said else tuple(session.said)
+        with suppress(ConfigurationError):  # another turn went on meanwhile, and has answered for these tools
+            history = base + joined(base, self._pending)
+            await session.replace(await session.within_limit(history) if shorten else history)
+        return len(session.said)
+
+    def _stored_until(self) -> int | None:
+        """Where the pending messages end, if they are stored. They have moved if a summary has replaced others."""
+        there, count = self._session.said, len(self._pending)
+        if self._place == len(there):
+            return None
+        places = (self._place, len(there) - count)
+        return next((at + count for at in places if at >= 0 and tuple(there[at : at + count]) == self._pending), None)
+
+
+def _plain(piece: Heard | None) -> object:
+    match piece:
+        case None:
+            return AGAIN
+        case Call():
+            return ["call", piece.id, piece.name, piece.arguments]
+        case Usage():
+            return ["usage", piece.asked, piece.answered]
+        case Extra():
+            return ["extra", piece.fields]
+        case Progress():
+            return ["progress", piece.size]
+        case str():
+            return piece
+
+
+def _heard(piece: Any) -> Heard:
+    if isinstance(piece, str):
+        return piece
+    kind, *values = piece
+    return {"call": Call, "usage": Usage, "extra": Extra, "progress": Progress}[kind](*values)

@@ -1,0 +1,248 @@
+"""`Model`, as an agent's class declares it, or as a node hosts it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, TypeVar, overload
+
+from .._subjects import check_name
+from .._validation import shown
+from ..agents._context import Context
+from ..agents._decorators import on_start
+from ..errors import DefinitionError
+from . import models
+from ._activity_records import Noted
+from ._budgeted_calls import OwnMoney, Paying
+from ._chat_values import DEFAULTS, Heard, Offer, Options, Provider, Said
+from ._codec import Attachment, Part
+from ._fitting import Window
+from ._output import ATTEMPTS, Output
+from ._remote_errors import AnswerInvalid
+from ._tool_loop import Models, Turn
+from .budgets import Budget, Price
+from .models._declaration import OpenModel, OpenModels
+from .models._dialect import LONGEST
+from .models._settings import check_settings
+from .sessions import Session
+from .sharing import HostedModel, SharedModel
+from .tools._toolbox import Given
+
+T = TypeVar("T")
+
+OF_ASKER = ("longest", "settings", "context", "timeout_s")
+"""The arguments of `models.Model` that may be given with ``to=``."""
+
+
+class Model(models.Model, HostedModel):
+    """A language model, declared in an agent's class: ``model = Model("gpt-x", budget=Budget("team", calls=100))``.
+
+    Several nodes share one that a node hosts: ``Node(agents=[Model("gpt-x")])``. The classes of other agents name it:
+    ``model = Model(to="model")``.
+
+    Args:
+        name_or_function: the model's name on its server, or a function that answers.
+        to: the name of the agent that hosts the model. With `to`, you can set only `longest`, `settings`, `context`,
+            `timeout_s`, `budget` and `price`.
+        budget: pays for each call; one that would cost more than is left is not made. That of a hosted model limits all
+            who ask it together.
+        price: cents for a million tokens of the question, and of the answer. A budget in cents needs it.
+        more: `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`, `record`, `replay`: see
+            `agentbus.conversations.models`. With a budget of tokens or cents, `longest` is 16,384 unless given.
+
+    Raises:
+        DefinitionError, ConfigurationError: an argument can't work.
+    """
+
+    description: ClassVar[str] = "A language model."
+
+    def __init__(
+        self,
+        name_or_function: Any = "",
+        *,
+        to: str | None = None,
+        budget: Budget | None = None,
+        price: Price | None = None,
+        **more: Any,
+    ) -> None:
+        if to is not None:
+            _check_shared(to, {"name_or_function": name_or_function or None, **more})
+        if budget is not None and not isinstance(budget, Budget):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise DefinitionError(f'Model: budget={shown(budget)}: write budget=Budget("name", cents=500)')
+        if budget is not None and budget.terms.unit != "calls":
+            more.setdefault("longest", LONGEST)
+            if budget.terms.unit == "cents" and price is None:
+                raise DefinitionError(
+                    f"Model: {budget!r} is in cents: write price=(250, 1000), in cents for a million tokens"
+                )
+        super().__init__(name_or_function, **more)
+        self.to = to
+        self.budget = budget
+        self.price = price
+
+    def __repr__(self) -> str:
+        return f"Model(to={self.to!r})" if self.to else super().__repr__()
+
+    def talk(
+        self,
+        session: Session,
+        text: str,
+        *,
+        tools: Iterable[Given] = (),
+        instructions: str = "",
+        settings: Mapping[str, Any] | None = None,
+        attachments: Iterable[Attachment] = (),
+    ) -> AsyncGenerator[Part, None]:
+        """Streams the answer to a question, and calls tools as the model needs them.
+
+        Args:
+            session: holds the earlier messages, and receives the new ones.
+            text: the question.
+            tools: what the model may call in this turn.
+            instructions: the system message of this turn. The session does not store it.
+            settings: more fields of the requests. They override the model's, except those of a shared model's host.
+            attachments: images that belong to the question.
+
+        Raises:
+            ModelFailed: there is no complete answer. The session remains usable.
+            BudgetExceeded: a call may cost more than is left.
+            SchemaMismatch, PayloadTooLarge, Unauthorized: an attachment is no image, is too large, or names content
+                that its sender may not read.
+            SessionFull, SessionLost, StorageFailed: see `Session.add`.
+        """
+        return self._turn(session, settings).talk(text, tools, instructions, list(attachments))
+
+    @overload
+    async def ask(
+        self,
+        session: Session,
+        text: str,
+        *,
+        output: None = None,
+        tools: Iterable[Given] = (),
+        instructions: str = "",
+        settings: Mapping[str, Any] | None = None,
+        attachments: Iterable[Attachment] = (),
+    ) -> str: ...
+
+    @overload
+    async def ask(
+        self,
+        session: Session,
+        text: str,
+        *,
+        output: type[T],
+        tools: Iterable[Given] = (),
+        instructions: str = "",
+        settings: Mapping[str, Any] | None = None,
+        attachments: Iterable[Attachment] = (),
+    ) -> T: ...
+
+    async def ask(
+        self,
+        session: Session,
+        text: str,
+        *,
+        output: type[T] | None = None,
+        tools: Iterable[Given] = (),
+        instructions: str = "",
+        settings: Mapping[str, Any] | None = None,
+        attachments: Iterable[Attachment] = (),
+    ) -> T | str:
+        """Returns the whole answer to a question: the model's last message, after any tool calls.
+
+        Args:
+            session, text, tools, instructions, settings, attachments: see `talk`.
+            output: a pydantic model, a dataclass or a `Message` class. The answer is then a validated value of this
+                type. If an answer is invalid, the model receives the error and has two more attempts.
+
+        Raises:
+            AnswerInvalid: all three answers were invalid.
+            AgentBusError: see `talk`.
+        """
+        tools, images = list(tools), list(attachments)
+        if output is None or output is str:
+            return await _whole(self._turn(session, settings), text, tools, instructions, images)
+        wanted, fault = Output(output), ""
+        instructions = f"{instructions}\n\n{wanted.instructions}".strip()
+        for _ in range(ATTEMPTS):
+            answer = await _whole(self._turn(session, settings, wanted.schema), text, tools, instructions, images)
+            try:
+                return wanted.read(answer)
+            except ValueError as error:
+                fault = str(error)
+            text, images = f"Your answer is invalid: {fault}\nAnswer again, with the corrected JSON only.", []
+        name = getattr(output, "__name__", output)
+        raise AnswerInvalid(f"the model wrote no valid {name} in {ATTEMPTS} attempts. The last error was: {fault}")
+
+    def _turn(
+        self, session: Session, settings: Mapping[str, Any] | None, schema: Mapping[str, Any] | None = None
+    ) -> Turn:
+        windows = session.ctx._port().bus.shared(_Windows)  # pyright: ignore[reportPrivateUsage]
+        window = windows.setdefault(self, Window(self.context, self.longest))
+        plain = Options(settings=self.settings, timeout_s=self.timeout_s)
+        chosen = replace(plain, settings={**self.settings, **check_settings(settings)}, schema=schema)
+        answering, summarizing = (self._provider(session, options, window) for options in (chosen, plain))
+        return Turn(Models(answering, summarizing, window, kept=self.to is not None), session)
+
+    def _provider(self, session: Session, options: Options, window: Window) -> Provider:
+        ctx = session.ctx
+        if self.to is None:
+            return self._answering(ctx, session=session.name, options=options)
+        model = SharedModel(ctx, self.to, session.name, self.longest, options, window)
+        if self.budget is None:
+            return model
+        return Paying(model, OwnMoney(ctx), session.name, self.budget, self.price, self.longest, turn=ctx.message_id)
+
+    @on_start
+    async def _open(self, ctx: Context) -> None:
+        """Finds out before the first question whether the model can answer, and prepares it."""
+        if self.to is not None:
+            raise DefinitionError(f'{self!r} asks a model that another agent is: host that one, Model("gpt-x") say')
+        await ctx._port().bus.shared(OpenModels).of(self).prepare()  # pyright: ignore[reportPrivateUsage]
+
+    def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
+        model = ctx._port().bus.shared(OpenModels).of(self)  # pyright: ignore[reportPrivateUsage]
+        return Noted(
+            Paying(_Configured(model, options), ctx, session, self.budget, self.price, self.longest, turn), ctx
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class _Configured:
+    """A `Provider` that asks a model with the options of one call."""
+
+    model: OpenModel
+    options: Options
+
+    def chat(self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0) -> AsyncGenerator[Heard, None]:
+        return self.model.chat(said, offers, longest, self.options)
+
+
+class _Windows(dict[Model, Window]):
+    """What one node knows of the context of each model."""
+
+    def __init__(self, _bus: object) -> None:
+        super().__init__()
+
+
+async def _whole(
+    turn: Turn, text: str, tools: Sequence[Given], instructions: str, attachments: Sequence[Attachment]
+) -> str:
+    async with aclosing(turn.talk(text, tools, instructions, attachments)) as parts:
+        async for _ in parts:
+            pass
+    return turn.answer
+
+
+def _check_shared(to: str, others: dict[str, Any]) -> None:
+    """Raises `DefinitionError` for what only the node can have that hosts the model."""
+    check_name(to, "agent")
+    for name, value in others.items():
+        if value is not None and name not in OF_ASKER:
+            written = shown(value) if name == "name_or_function" else f"{name}=..."
+            raise DefinitionError(
+                f"Model({written}, to={to!r}): the model's own node needs that: write it there,"
+                f" Node(agents={{{to!r}: Model({written})}}), and here Model(to={to!r})"
+            )

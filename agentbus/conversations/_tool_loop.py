@@ -1,0 +1,275 @@
+"""A turn: the model answers, tools that it wants are called, and it goes on with their results."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from hashlib import sha256
+from weakref import ref
+
+from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
+from ..storage.turns import step_in_pieces
+from ._chat_values import Call, Extra, Heard, Provider, Said, Usage
+from ._codec import Attachment, Part
+from ._durable_steps import Memory, answered, called, goes_on, step_room
+from ._fitting import Fitting, Window
+from ._remote_errors import own_errors
+from ._repair import NO_ANSWER
+from ._sizes import shared
+from ._summaries import SUMMARIZE, summary
+from .sessions import Session, SessionFull
+from .sessions._history_repair import NO_RESULT
+from .tools import Toolbox, toolbox
+from .tools._approvals import lasting, together
+from .tools._toolbox import Given
+
+__all__ = ["ROUNDS", "SUMMARIZE", "Models", "Turn", "talk"]
+
+ROUNDS = 32
+"""How often in a row a model may call tools before it must have answered."""
+CLOSING_S = 3.0
+"""Seconds that an interrupted turn has to store its last messages."""
+
+
+def talk(
+    model: Provider,
+    session: Session,
+    text: str,
+    tools: Iterable[Given] = (),
+    instructions: str = "",
+    *,
+    kept: bool = False,
+) -> AsyncGenerator[Part, None]:
+    """Answers a text in a session, part by part: see `Turn`."""
+    return Turn(Models(model, model, kept=kept), session).talk(text, tools, instructions)
+
+
+@dataclass(frozen=True, slots=True)
+class Models:
+    """The model of a turn.
+
+    Attributes:
+        answering: the model, with the options of the call.
+        summarizing: the same model without those options.
+        window: its context.
+        kept: whether another node keeps its answers for a process that continues a durable turn.
+    """
+
+    answering: Provider
+    summarizing: Provider
+    window: Window = field(default_factory=Window)
+    kept: bool = False
+
+
+@dataclass(slots=True)
+class _Round:
+    """One answer of the model as far as it has come, and the results of its calls by their position."""
+
+    words: list[str] = field(default_factory=list[str])
+    calls: list[Call] = field(default_factory=list[Call])
+    extra: str = ""
+    usage: Usage = field(default_factory=lambda: Usage(0, 0))
+    results: dict[int, str] = field(default_factory=dict[int, str])
+
+    def take(self, piece: Heard | None) -> None:
+        if piece is None:
+            self.words, self.calls, self.extra = [], [], ""
+        elif isinstance(piece, str):
+            self.words.append(piece)
+        elif isinstance(piece, Call):
+            self.calls.append(piece)
+        elif isinstance(piece, Extra):
+            self.extra = piece.fields
+        elif isinstance(piece, Usage):
+            self.usage = piece
+
+    def message(self, size: int) -> Said:
+        """The whole answer to a request of `size` bytes."""
+        text = "".join(self.words)
+        if not (self.calls or text.strip()):
+            return NO_ANSWER
+        tokens = int(min(max(self.usage.asked, 0), 1 << 32))
+        return Said("assistant", text, tuple(self.calls), extra=self.extra, counted=(size, tokens))
+
+
+class Turn:
+    """One question and all that follows it.
+
+    Each message is in the session before the next step begins; what tools return stays their result, whatever it says.
+    In a durable turn, another process goes on after the last step. If the process dies to which the model was just
+    answering, the model is asked again, and its new answer follows in a new paragraph.
+
+    Attributes:
+        answer: the text of the model's last message, when the turn has ended.
+    """
+
+    def __init__(self, models: Models, session: Session) -> None:
+        self.answer = ""
+        self._models = models
+        self._session = session
+        self._ctx = session.ctx
+        self._answering: _Round | None = None
+        self._calling: _Round | None = None
+        self._rounds = 0  # that the model has completed
+        self._answered = False
+
+    def talk(
+        self, text: str, tools: Iterable[Given] = (), instructions: str = "", attachments: Sequence[Attachment] = ()
+    ) -> AsyncGenerator[Part, None]:
+        """The parts of the answer. If the reader abandons them, the turn ends before the session is left.
+
+        Raises:
+            ModelFailed: the model has not answered, or calls tools without end.
+            SessionFull, SessionLost, StorageFailed: see `Session.add`.
+        """
+        system = [Said("system", instructions)] if instructions else []
+
+        async def noted() -> AsyncGenerator[Part, None]:
+            await self._session.turns.begin(weak)
+            try:
+                async with aclosing(self._talk(text, tools, system, attachments)) as parts:
+                    async for part in parts:
+                        yield part
+            finally:
+                self._session.turns.end(weak)
+
+        turn = noted()
+        weak = ref(turn)
+        return turn
+
+    async def _talk(
+        self, text: str, tools: Iterable[Given], instructions: Sequence[Said], attachments: Sequence[Attachment]
+    ) -> AsyncGenerator[Part, None]:
+        self._session.summarize = self._summarize
+        box = await toolbox(self._ctx, tools)
+        memory = await Memory.begin(self._session)
+        with own_errors():
+            question = Said("user", text, images=await self._session.attachments.add(attachments))
+        memory.hold(question)
+        taken = 0
+        try:
+            while self._rounds < ROUNDS:
+                current = _Round()
+                async with aclosing(self._ask(current, memory, instructions, box)) as parts:
+                    async for part in parts:
+                        yield part
+                taken += current.usage.asked + current.usage.answered
+                if not current.calls:
+                    self.answer = "".join(current.words)
+                    yield Part(tokens=taken)
+                    return
+                async with aclosing(self._call(current, memory, box)) as parts:
+                    async for part in parts:
+                        yield part
+            raise ModelFailed(
+                f"the model has called tools {ROUNDS} times in a row and not answered: look at what they return"
+            )
+        except BaseException as error:
+            with suppress(AgentBusError, TimeoutError):  # the next turn repairs what cannot be stored here
+                await self._close(memory, question, error)
+            raise
+
+    async def _ask(
+        self, current: _Round, memory: Memory, instructions: Sequence[Said], box: Toolbox
+    ) -> AsyncGenerator[Part, None]:
+        """Streams the model's next message, and stores it."""
+        self._answering, models, session = current, self._models, self._session
+        model = Fitting(models.answering, session, memory, models.window)
+        room = session.room(memory.coming)
+        answer = answered(
+            self._ctx, model, instructions, box.offers, kept=models.kept, room=room, too_long=self._too_long(room)
+        )
+        async with aclosing(answer) as pieces:
+            async for piece in pieces:
+                current.take(piece)
+                if piece is None:
+                    yield Part(text="\n\n")
+                elif isinstance(piece, str):
+                    await memory.accept()
+                    yield Part(text=piece)
+        self._answering, self._answered = None, not current.calls
+        self._rounds += 1
+        await memory.add(current.message(model.size))
+
+    def _too_long(self, room: int) -> AgentBusError:
+        kind = SessionFull if self._session.overflow == "refuse" else AnswerCutOff
+        return kind(
+            f"the answer was cut off at {room} bytes, the room that session {self._session.name!r} has for it. Ask for"
+            " a shorter answer, or raise the session's limit"
+        )
+
+    async def _call(self, current: _Round, memory: Memory, box: Toolbox) -> AsyncGenerator[Part, None]:
+        """Calls the tools of a round at the same time, and stores their results."""
+        self._calling = current
+
+        async def call(number: int) -> str:
+            current.results[number] = await called(self._ctx, box, current.calls[number])
+            return current.results[number]
+
+        async def work() -> AsyncGenerator[str | list[str], None]:
+            calls = [call(number) for number in range(len(current.calls))]
+            async with aclosing(together(lasting(self._session.name, self._ctx), calls)) as pieces:
+                async for piece in pieces:
+                    yield piece if isinstance(piece, str) else await self._fitting(current, piece)
+
+        for each in current.calls:
+            yield Part(tool=each.name)
+        results: Sequence[str] = ()
+        async with aclosing(step_in_pieces(self._ctx, "call tools", work, again="")) as pieces:
+            async for piece in pieces:
+                if not isinstance(piece, str):
+                    results = piece
+                elif piece:  # else another process has begun with these calls, and has died
+                    yield Part(waits_for=piece)
+        self._calling = None
+        await memory.add(*_results(current.calls, results))
+
+    async def _fitting(self, current: _Round, results: Sequence[str]) -> list[str]:
+        """The results of a round, which share the room of the session, and of a journal's step."""
+        empty = _results(current.calls, [""] * len(results))
+        room = self._session.room(empty)
+        journal = await step_room(self._ctx)
+        fitting = shared(results, room)
+        while len(json.dumps(fitting)) > journal and room > 0:
+            room = room * 3 // 4
+            fitting = shared(results, room)
+        return fitting
+
+    async def _summarize(self, said: Sequence[Said]) -> str:
+        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]  # it may not come to this one again
+        return await self._ctx.step(f"summarize {digest}", summary, self._models.summarizing, said, self._models.window)
+
+    async def _close(self, memory: Memory, question: Said, error: BaseException) -> None:
+        """Leaves a history after a failure or a stop from which the conversation can go on."""
+        words = self._answering.words if self._answering and not isinstance(error, AnswerFiltered) else []
+        text = "".join(words)
+        last = Said("assistant", text) if text.strip() else NO_ANSWER
+        failed = isinstance(error, ModelFailed | SessionFull)
+        if failed and not self._answered and (self._rounds or last is not NO_ANSWER):
+            await memory.add(last)
+            return
+        async with asyncio.timeout(CLOSING_S):
+            if not failed and await goes_on(self._ctx):
+                return
+            if self._answered:
+                await memory.close()
+            elif self._rounds or last is not NO_ANSWER:
+                await memory.close(*await self._finished_results(), last)
+            else:
+                await memory.withdraw()
+                await self._session.attachments.remove(question.images)
+
+    async def _finished_results(self) -> list[Said]:
+        """The results of a round of calls that was interrupted."""
+        current = self._calling
+        if current is None:
+            return []
+        texts = [current.results.get(number, NO_RESULT) for number in range(len(current.calls))]
+        return _results(current.calls, await self._fitting(current, texts))
+
+
+def _results(calls: Sequence[Call], texts: Sequence[str]) -> list[Said]:
+    return [Said("tool", text, call_id=call.id) for call, text in zip(calls, texts, strict=True)]

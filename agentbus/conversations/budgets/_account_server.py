@@ -1,0 +1,143 @@
+"""Keeps a node's budgets for those who work for their owners, where frames are signed.
+
+Only nodes that are enrolled for the owner's name may write its accounts there. The others compute a change as these do,
+and ask the owner's node to store it. It stores what `machine.allowed` allows, if the payment has its own signature.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed
+from ...messaging._budget_references import Payment, Payments
+from ...messaging._bus import Bus
+from ...messaging._inbound_message import Inbound
+from ...messaging._port import Port
+from ...transports.transport import Subscription
+from ._codec import CHANGE, AccountChanged, decode, decode_change, encode
+from ._keys import place_of
+from ._machine import allowed, grows
+from ._model import Account, Budget, Change, Terms
+from ._payment_signatures import Signer
+from ._remote_accounts import ANSWER_S, keeper_of
+
+if TYPE_CHECKING:
+    from ...storage import Bucket
+
+MOST = 1024
+"""Changes that are made at once. Each process asks for one at a time of each account."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Kept:
+    port: Port
+    bucket: Bucket
+    terms: Terms
+
+
+class Keeper:
+    """One node's: ``bus.shared(Keeper)``."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._signer = Signer(bus)
+        self._kept: dict[tuple[str, str], _Kept] = {}
+        self._subscription: Subscription | None = None
+        self._changes: set[asyncio.Task[None]] = set()
+
+    async def keep(self, port: Port, bucket: Bucket, budget: Budget) -> None:
+        """Signs what is paid from this budget of the port's agent, and keeps its accounts. Does nothing where frames
+        are not signed: everybody may write accounts there."""
+        if self._bus.guard is None:
+            return
+        self._kept[port.source, budget.name] = _Kept(port, bucket, budget.terms)
+        if self._subscription is None:
+            subject = keeper_of(self._bus.subjects.realm, self._bus.node)
+            self._subscription = self._bus.listen(subject, self._hear, CHANGE)
+            await self._bus.transport.flush()
+        self._bus.shared(Payments).sign(
+            port.source, budget.name, lambda payment: self._signer.signed(payment, budget.terms)
+        )
+
+    async def aclose(self) -> None:
+        """Hears of no more changes, and finishes those that it has."""
+        if self._subscription is not None:
+            self._subscription.unsubscribe()
+        if self._changes:
+            await asyncio.wait(self._changes)
+
+    def check(self, payment: Payment) -> None:
+        """Raises `Unauthorized` if this node has not signed the payment, or too long ago; `StorageFailed` if it does
+        not keep the budget."""
+        self._signer.check_time(payment, self._found(payment).terms)
+
+    def _found(self, payment: Payment) -> _Kept:
+        kept = self._kept.get((payment.owner, payment.name))
+        if kept is None:
+            raise StorageFailed(
+                f"budget {payment.name!r} of {payment.owner!r}: node {self._bus.node!r} has not declared it since its"
+                " start"
+            )
+        self._signer.check(payment, kept.terms)
+        return kept
+
+    # -- what others ask -------------------------------------------------------------------------------------------
+
+    def _hear(self, inbound: Inbound) -> None:
+        for index in range(len(inbound.frame.payloads) if inbound.opened and inbound.reply else 0):
+            task = self._bus.loop.create_task(self._answer(inbound, index), name="keeper of budgets")
+            self._changes.add(task)
+            task.add_done_callback(self._changes.discard)
+
+    async def _answer(self, inbound: Inbound, index: int) -> None:
+        frame = inbound.frame
+        number, hops = frame.sequence + index, frame.hops + 1
+        limit_s = frame.deadlines_ms[index] / 1000 if frame.deadlines_ms else ANSWER_S
+        try:
+            change = decode_change(frame.payloads[index], self._bus.node)
+            port = self._port_of(change.payment.owner)
+        except AgentBusError as error:
+            self._bus.refuse(inbound.subject, error)
+            return
+        try:
+            if len(self._changes) > MOST:
+                raise Busy(f"node {self._bus.node!r} has {MOST} budgets to change: try again")
+            async with asyncio.timeout(limit_s):
+                revision = await self._store(change, inbound.inbox.split(".")[2])
+        except TimeoutError:
+            pass  # so does the request
+        except AgentBusError as error:
+            port.reply_error(inbound.inbox, number, error, hops)
+        else:
+            port.reply(inbound.inbox, number, AccountChanged(revision=revision), hops)
+
+    def _port_of(self, owner: str) -> Port:
+        """Only an answer in the owner's name counts."""
+        ports = {kept.port.source: kept.port for kept in self._kept.values()}
+        return ports.get(owner) or next(iter(ports.values())).named(owner)
+
+    async def _store(self, change: Change, holder: str) -> int:
+        """Stores an account for a node. Returns its revision; 0 if another change came first."""
+        payment, kept = change.payment, self._found(change.payment)
+        terms, what = kept.terms, f"budget {payment.name!r} of {payment.owner!r}"
+        place = place_of(payment.owner, payment.name, terms.per, session=change.session, turn=payment.turn)
+        entry = await kept.bucket.get(place.key)
+        before = Account(terms.unit, place.scope) if entry is None else decode(entry.value, what)
+        after = decode(change.account, what)
+        if grows(before, after):
+            self._signer.check_time(payment, terms)
+        if change.revision != (0 if entry is None else entry.revision):
+            return 0
+        try:
+            account = encode(allowed(before, after, terms.limit, holder))
+            if entry is None:
+                return await kept.bucket.create(place.key, account, ttl_s=place.ttl_s)
+            return await kept.bucket.update(place.key, account, entry.revision, ttl_s=place.ttl_s)
+        except Conflict:
+            return 0
+        except OverflowError:
+            raise BudgetExceeded(f"{what}: so much is not left. The call was not made.") from None
+        except ValueError as error:
+            raise Refused(f"{what}: node {holder!r} may not change its account so: {error}") from None

@@ -1,0 +1,156 @@
+"""One node's shares of all budgets."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import count
+
+from ..._subjects import check_name
+from ...agents._context import Context
+from ...errors import ConfigurationError, Conflict, StorageFailed, Unauthorized
+from ...messaging._budget_references import Payment
+from ...messaging._bus import Bus
+from ...messaging._serialization import Cause, sender_of
+from ...storage import Bucket
+from ...transports.stream_values import default
+from ...transports.transport import Transport
+from ._account_server import Keeper
+from ._codec import decode_terms
+from ._keys import Place, place_of, terms_key
+from ._local_balance import Accounts, Till
+from ._model import Budget, Terms
+from ._remote_accounts import KeptAccounts
+
+BUCKET = "checkpoints"
+"""The bucket, in which agents may write the keys below their own name."""
+BUCKET_BYTES = default(256 << 20)
+TIMEOUT_S = 15.0
+"""Seconds that the storage has for an operation: more than the election of a new leader takes."""
+TERMS_S = 10.0
+"""Seconds for which the terms of others' budgets are remembered."""
+MOST_TERMS = 1024
+NEVER = 1 << 62
+"""A revision that no key has."""
+
+
+async def open_bucket(transport: Transport, realm: str) -> Bucket:
+    """Where budgets are kept. Raises `StorageFailed`, also where the broker has no JetStream."""
+    try:
+        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S)
+    except StorageFailed as error:
+        raise StorageFailed(f"budgets are kept in the broker's storage, which needs JetStream: {error}") from error
+
+
+_Key = tuple[str, Terms, Payment | None]
+
+
+class Tills:
+    """One node's shares of all budgets: ``bus.shared(Tills)``. The node closes it."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._bucket: Bucket | None = None
+        self._may_write: set[str] = set()
+        self._tills: dict[_Key, Till] = {}
+        self._terms: dict[tuple[str, str], tuple[Terms, float]] = {}
+        self._numbers = count(1)
+
+    async def aclose(self) -> None:
+        """Settles all, and gives back what is reserved."""
+        for till in list(self._tills.values()):
+            await till.close()
+
+    async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[Till]:
+        """Those that a call pays into, always in the same order, so that no two calls wait for each other."""
+        wanted: dict[tuple[str, Terms], Till] = {}
+        _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+        if isinstance(cause, Cause) and cause.budget is not None:
+            payment = cause.budget._replace(owner=cause.budget.owner or sender_of(cause.first))
+            terms = await self._find(payment.owner, payment.name) if payment.owner else None
+            if terms is not None:
+                place = _place(payment.owner, payment.name, terms, session, payment.turn or cause.first)
+                wanted[place.key, terms] = await self._paid(ctx, payment, place, terms, session)
+        if budget is not None:
+            place = _place(ctx.me, budget.name, budget.terms, session, turn or ctx.message_id)
+            accounts = await self.bucket(place.owner)
+            wanted[place.key, budget.terms] = self._till(ctx, accounts, place, budget.terms)
+        return sorted(wanted.values(), key=_key)
+
+    async def _paid(self, ctx: Context, payment: Payment, place: Place, terms: Terms, session: str) -> Till:
+        """Where somebody else's budget is charged. Where frames are signed, its own node does that, also for nodes that
+        could: only it knows what it has signed."""
+        if self._bus.guard is None:
+            return self._till(ctx, await self.bucket(place.owner), place, terms)
+        if not payment.signature:
+            raise Unauthorized(
+                f"budget {payment.name!r} does not pay for this: {payment.owner!r} has not signed that. The node that"
+                " sets a budget has to `declare` it when it starts"
+            )
+        if payment.keeper == self._bus.node:
+            self._bus.shared(Keeper).check(payment)
+            return self._till(ctx, await self.bucket(place.owner), place, terms)
+        port, bucket = ctx._port(), await self._opened()  # pyright: ignore[reportPrivateUsage]
+        return self._till(ctx, KeptAccounts(port, bucket, payment, session), place, terms, payment)
+
+    def _till(
+        self, ctx: Context, accounts: Accounts, place: Place, terms: Terms, payment: Payment | None = None
+    ) -> Till:
+        key = place.key, terms, payment  # a payment that nobody has checked has no part in what is reserved
+        if key not in self._tills:
+            name = f"{ctx.node}/{ctx.epoch}/{next(self._numbers)}"
+            self._tills[key] = Till(ctx, accounts, place, terms, name, partial(self._forget, key))
+        return self._tills[key]
+
+    def _forget(self, key: _Key, till: Till) -> None:
+        if self._tills.get(key) is till:
+            del self._tills[key]
+
+    async def _opened(self) -> Bucket:
+        if self._bucket is None:
+            self._bucket = await open_bucket(self._bus.transport, self._bus.subjects.realm)
+        return self._bucket
+
+    async def bucket(self, owner: str) -> Bucket:
+        """The bucket, where this node may write what `owner` has spent. Raises `Unauthorized`, `StorageFailed`."""
+        bucket = await self._opened()
+        if owner not in self._may_write:
+            try:
+                await bucket.update(terms_key(owner, "none"), b"", NEVER)
+            except Conflict:  # so it may write
+                pass
+            except Unauthorized as error:
+                raise Unauthorized(
+                    f"this node may not charge budgets of {owner!r}: enroll it for an agent of that name, by"
+                    f" `agentbus identity enroll ... --agent {owner}`"
+                ) from error
+            self._may_write.add(owner)
+        return bucket
+
+    async def _find(self, owner: str, name: str) -> Terms | None:
+        """The terms of a declared budget; None: it is a word that nobody has declared."""
+        known = self._terms.get((owner, name))
+        now = self._bus.loop.time()
+        if known is not None and (now < known[1] or not self._bus.transport.connected):
+            return known[0]
+        entry = await (await self._opened()).get(terms_key(check_name(owner), check_name(name, "budget")))
+        if entry is None:  # it may be declared at any time
+            return None
+        found = decode_terms(entry.value, f"budget {name!r} of {owner!r}")
+        if len(self._terms) >= MOST_TERMS:
+            self._terms.clear()
+        self._terms[owner, name] = found, now + TERMS_S
+        return found
+
+
+def _key(till: Till) -> str:
+    return till.place.key
+
+
+def _place(owner: str, name: str, terms: Terms, session: str, turn: str) -> Place:
+    if terms.per == "session" and not session:
+        raise ConfigurationError(f"budget {name!r} of {owner!r} is for sessions, and there is none: use ctx.session")
+    if terms.per == "turn" and not turn:
+        raise ConfigurationError(
+            f"budget {name!r} of {owner!r} is for turns, and no message is handled: name the turn="
+        )
+    return place_of(owner, name, terms.per, session=session, turn=turn)

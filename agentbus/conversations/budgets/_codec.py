@@ -1,0 +1,102 @@
+"""Accounts and terms of budgets as stored values, what is said to their keeper, and the event that warns of an end."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from google.protobuf.message import DecodeError
+
+from ...errors import CheckpointInvalid, SchemaMismatch
+from ...messaging._budget_references import Payment
+from ...wire.v1.budgets_pb2 import AccountChange, AccountChanged, BudgetAccount, BudgetTerms, BudgetWarning
+from ._model import Account, Change, Hold, Per, Terms, Unit
+
+__all__ = [
+    "AccountChanged",
+    "BudgetWarning",
+    "CHANGE",
+    "decode",
+    "decode_change",
+    "decode_terms",
+    "encode",
+    "encode_change",
+    "encode_terms",
+]
+
+FORMAT = 1
+"""The format that is written. Raise it when older releases would misread the new one."""
+CHANGE: str = AccountChange.DESCRIPTOR.full_name
+"""The type of a request to the keeper. An `AccountChanged` answers it."""
+
+
+def encode(account: Account) -> bytes:
+    """The stored value."""
+    return BudgetAccount(
+        format=FORMAT,
+        unit=account.unit,
+        scope=account.scope,
+        limit=account.limit,
+        spent=account.spent,
+        warned=account.warned,
+        holds=[
+            BudgetAccount.Hold(id=h.id, node=h.node, epoch=h.epoch, settled=h.settled, reserved=h.reserved)
+            for h in account.holds
+        ],
+    ).SerializeToString()
+
+
+def decode(value: bytes, what: str) -> Account:
+    """The account of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    try:
+        read = BudgetAccount.FromString(value)
+    except DecodeError:
+        raise CheckpointInvalid(f"{what}: what is stored is no account of a budget") from None
+    if read.format != FORMAT:
+        raise CheckpointInvalid(f"{what}: its account has the format {read.format}, of a later release of agentbus")
+    return Account(
+        unit=cast("Unit", read.unit),
+        scope=read.scope,
+        limit=read.limit,
+        spent=read.spent,
+        warned=read.warned,
+        holds=tuple(Hold(h.id, h.node, h.epoch, h.settled, h.reserved) for h in read.holds),
+    )
+
+
+def encode_terms(terms: Terms) -> bytes:
+    """The stored value."""
+    return BudgetTerms(unit=terms.unit, limit=terms.limit, per=terms.per).SerializeToString()
+
+
+def decode_terms(value: bytes, what: str) -> Terms:
+    """The terms of a stored value. Raises `CheckpointInvalid`."""
+    try:
+        read = BudgetTerms.FromString(value)
+    except DecodeError:
+        raise CheckpointInvalid(f"{what}: what is stored are no terms of a budget") from None
+    return Terms(cast("Unit", read.unit), read.limit, cast("Per", read.per))
+
+
+def encode_change(change: Change) -> AccountChange:
+    """The request to the keeper."""
+    payment = change.payment
+    return AccountChange(
+        owner=payment.owner,
+        budget=payment.name,
+        turn=payment.turn,
+        since_s=payment.since_s,
+        signature=payment.signature,
+        session=change.session,
+        revision=change.revision,
+        account=change.account,
+    )
+
+
+def decode_change(payload: bytes, keeper: str) -> Change:
+    """What `keeper` is asked. Raises `SchemaMismatch`."""
+    try:
+        read = AccountChange.FromString(payload)
+    except DecodeError as error:
+        raise SchemaMismatch(f"{CHANGE} can't be parsed: {error}") from None
+    payment = Payment(read.budget, read.owner, read.turn, keeper, read.since_s, read.signature)
+    return Change(payment, read.session, read.revision, read.account)

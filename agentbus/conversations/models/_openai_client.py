@@ -1,0 +1,224 @@
+"""Models behind any OpenAI-compatible server, by OpenAI's own client.
+
+The client repeats requests that were answered with 408, 409, 429 or 5xx, or not at all, as the response says:
+``x-should-retry``, ``retry-after-ms``, and ``Retry-After`` in seconds or as a date, up to two minutes; else after 0.5,
+1 and 2 s. An answer that has begun is never asked for again: its reader has heard a part of it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, Sequence
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qsl, urlsplit
+
+from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
+from .._chat_values import DEFAULTS, Heard, Offer, Options, Progress, Said
+from ._dialect import Dialect, Negotiation
+from ._errors import details, is_permanent, with_cause
+from ._events import EventLimit
+from ._overflow import overflow_of
+from ._request import Request
+from ._stream_assembly import Assembly
+
+if TYPE_CHECKING:
+    from openai import APIStatusError, AsyncOpenAI, AsyncStream
+    from openai.types.chat import ChatCompletionChunk
+
+OPENAI = "https://api.openai.com/v1"
+RETRIES = 3
+TIMEOUT_S = 600.0
+"""The default of the longest wait for the next chunk."""
+SHOWN = 300
+"""Characters of a strange answer that an error shows."""
+NEGOTIABLE = (400, 402, 413, 422)
+"""The statuses with which servers refuse a field of a request, or its value."""
+
+
+class OpenAIModel:
+    """A model of a server.
+
+    Args:
+        name: as the server calls it.
+        url: of the server; by default ``OPENAI_BASE_URL``, or else OpenAI's.
+        key: by default ``OPENAI_API_KEY``. A server of your own may need none.
+        longest: tokens of the longest answer; 0 for the server's own limit.
+        client: replaces `url` and `key`. Its owner closes it.
+
+    Raises:
+        ConfigurationError: there is neither a URL nor a key, or one can't work. Nothing was sent.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        url: str | None = None,
+        key: str | None = None,
+        longest: int = 0,
+        client: AsyncOpenAI | None = None,
+    ) -> None:
+        if not name:
+            raise ConfigurationError('Model() has no name: write Model("...") with the name of a model of your server')
+        url, self.key = _server(name, url, key) if client is None else (str(client.base_url), client.api_key or "")
+        self._url, _, self._query = url.partition("?")  # errors do not show the query, which may contain a key
+        self._name = name
+        self._identity = sha256(f"{name} {self._url.rstrip('/')}".encode()).hexdigest()[:16]
+        self._longest = longest
+        self._dialect = Dialect()
+        self._client = client
+        self._owns_client = client is None
+        self._connecting = asyncio.Lock()
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[Heard, None]:
+        """The answer: text or `Progress` for each chunk; at the end the usage, if the server reports it, and the tool
+        calls. The connection is closed at once when the reader is cancelled, or closes the generator.
+
+        Raises:
+            ModelUnavailable, ModelRefused: there is no answer.
+            AnswerBroken, AnswerCutOff, AnswerFiltered: the answer is not whole.
+        """
+        client = await self.connect()
+        longest = min(filter(None, (longest, self._longest)), default=0)
+        assembly = Assembly(self._identity, longest)
+        request = Request(said, offers, options, self._identity)
+        async with await self._ask(client, request, longest, options.timeout_s) as stream:
+            await _check_kind(stream)
+            limit = EventLimit(stream.response)
+            while (chunk := await self._next(stream, assembly)) is not None:
+                limit.reset()
+                before = assembly.unseen
+                text = assembly.take(chunk)
+                if assembly.unseen > before or not text:
+                    yield Progress(assembly.unseen - before)
+                if text:
+                    yield text
+        for heard in assembly.end():
+            yield heard
+
+    async def aclose(self) -> None:
+        """Closes all connections."""
+        if self._client is not None and self._owns_client:
+            await self._client.close()
+
+    async def connect(self) -> AsyncOpenAI:
+        """The client, which is made when it is first needed."""
+        async with self._connecting:
+            if self._client is None:
+                # The import takes seconds, in which other agents go on.
+                self._client = await asyncio.to_thread(_make_client, self._url, self.key, self._query)
+        return self._client
+
+    async def _ask(
+        self, client: AsyncOpenAI, request: Request, longest: int, timeout_s: float
+    ) -> AsyncStream[ChatCompletionChunk]:
+        """Sends the request, in other forms too if the server refuses what agentbus has added to it."""
+        from openai import APIConnectionError, APIStatusError
+
+        negotiation = Negotiation(self._dialect, longest, request.fields, schema=request.has_schema)
+        patience: dict[str, Any] = {"timeout": timeout_s} if timeout_s > TIMEOUT_S else {}
+        while True:
+            body = request.body(negotiation.attempt)
+            try:
+                stream = await client.chat.completions.create(
+                    model=self._name, messages=[], stream=True, extra_body=body, **patience
+                )
+            except APIStatusError as error:
+                failure = self._refusal(error)
+                if error.status_code not in NEGOTIABLE:
+                    raise failure from None  # the server may have repeated the key
+                if not negotiation.refused(str(error.body), str(failure)):
+                    raise ModelRefused(negotiation.reason) from None
+            except APIConnectionError as error:
+                raise ModelUnavailable(f"no answer from {self._url}: {with_cause(error)}") from error
+            else:
+                self._dialect = negotiation.accepted()
+                return stream
+
+    async def _next(self, stream: AsyncStream[ChatCompletionChunk], assembly: Assembly) -> ChatCompletionChunk | None:
+        from openai import APIError
+
+        try:
+            return await anext(stream, None)
+        except AnswerCutOff:
+            raise
+        except Exception as error:  # older clients pass on the errors of their HTTP library
+            why = self._hide(details(error) if isinstance(error, APIError) else with_cause(error))
+            if not (assembly.characters or assembly.unseen) and overflow_of(why):
+                raise ModelRefused(f"{self._url} answered {why}") from None
+            raise AnswerBroken(f"the model's answer broke off after {assembly.characters} characters: {why}") from None
+
+    def _refusal(self, error: APIStatusError) -> ModelFailed:
+        text = self._hide(f"{self._url} answered {details(error)}")
+        busy = error.status_code in (408, 409, 429) or error.status_code >= 500
+        if busy and error.code != "insufficient_quota" and not (error.status_code == 500 and is_permanent(text)):
+            pause = error.response.headers.get("retry-after")
+            return ModelUnavailable(f"{text}; it asks to wait: Retry-After: {pause}" if pause else text)
+        if error.status_code == 404:
+            text += f": is there a model {self._name!r}, and does the URL end as the server's manual says, /v1 say?"
+        if error.status_code == 413:
+            text += " (request too large)"
+        return ModelRefused(text)
+
+    def _hide(self, text: str) -> str:
+        # A shorter key is no secret, and replacing it would garble the server's message.
+        return text.replace(self.key, "***") if len(self.key) >= 8 else text
+
+
+def _server(name: str, url: str | None, key: str | None) -> tuple[str, str]:
+    """The URL and the key, which default to the environment's. Raises `ConfigurationError`."""
+    url = (url or os.environ.get("OPENAI_BASE_URL") or "").strip()
+    key = (key or os.environ.get("OPENAI_API_KEY") or "").strip()
+    if not url and not key:
+        raise ConfigurationError(
+            f"Model({name!r}) has no server: set OPENAI_API_KEY for OpenAI's, or OPENAI_BASE_URL for another one, "
+            "http://localhost:11434/v1 say; or give key= or url="
+        )
+    if not (key.isascii() and key.isprintable()):
+        raise ConfigurationError("the model's key has characters that no key has: copy it again")
+    return check_url(url or OPENAI), key
+
+
+def check_url(url: str) -> str:
+    """The URL. Raises `ConfigurationError` if it is not one of a web server."""
+    example = "write one such as http://localhost:11434/v1, without a user"
+    try:
+        parts = urlsplit(url)
+        usable = parts.scheme in ("http", "https") and parts.hostname and not parts.username
+    except ValueError:
+        usable = parts = None
+    if not usable or parts is None:
+        raise ConfigurationError(f"the model's URL can't work: {example}")
+    try:
+        _ = parts.port
+    except ValueError:
+        raise ConfigurationError(f"the port of the model's URL is no number up to 65535: {example}") from None
+    return url
+
+
+def _make_client(url: str, key: str, query: str) -> AsyncOpenAI:
+    try:
+        from openai import AsyncOpenAI
+    except ModuleNotFoundError:
+        raise ConfigurationError("models need OpenAI's client: pip install 'agentbus-network[models]'") from None
+    parameters = dict(parse_qsl(query, keep_blank_values=True))
+    client = AsyncOpenAI(base_url=url, api_key=key or "none", max_retries=RETRIES, default_query=parameters)
+    _ = client.chat.completions  # imports the rest
+    return client
+
+
+async def _check_kind(stream: AsyncStream[Any]) -> None:
+    """Raises `AnswerBroken` for a web page, or one piece of JSON, in place of a stream."""
+    kind = stream.response.headers.get("content-type", "").partition(";")[0]
+    if kind in ("text/html", "application/json"):
+        text = ""
+        async for part in stream.response.aiter_text():
+            text += part
+            if len(text) > SHOWN:
+                break
+        shown = " ".join(text[:SHOWN].split())
+        url = str(stream.response.url).partition("?")[0]
+        raise AnswerBroken(f"{url} answered with {kind} in place of a stream of events: {shown}")

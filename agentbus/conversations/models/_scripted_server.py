@@ -1,0 +1,267 @@
+"""An OpenAI-compatible server with scripted answers, for tests and for demos without a key::
+
+    async def script(messages, tools):
+        yield "Hello"
+        yield Fault()  # breaks off in the middle of a token
+
+    async with ScriptedServer(script, strict=True) as server:
+        model = Model("any", url=server.url)
+
+From the shell: ``python -m agentbus.conversations.models._scripted_server --port 0``. It prints its URL, and repeats
+what it is told (`Parrot`). It listens on this machine only, and takes one request a connection.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing, suppress
+from http.client import responses
+from typing import Self
+
+from ._chat_format import Form
+from ._function_model import Function, check, results
+from ._scripted_chunks import Chunk, Fault, Parrot, Scripted
+from ._validation import refusal
+
+__all__ = ["Chunk", "Fault", "Parrot", "ScriptedServer"]
+
+MOST = 64 << 20
+"""Bytes of a request."""
+KEPT = 1000
+
+
+class ScriptedServer:
+    """Use it with ``async with``.
+
+    Args:
+        script: answers as a function that is a model does (`agentbus.conversations.models._function_model`). It may yield a
+            `Fault` or a `Chunk`, too. By default a `Parrot`.
+        port: 0 for any that is free.
+        pause_s: seconds before each word.
+        strict: refuse, with status 400, the histories that real servers refuse. A system message must come first, user
+            and assistant must alternate, and no message may be empty. Each tool call needs its own id, a JSON object
+            as arguments, and one result. The last message must be a question or a result.
+        context: refuse messages of more tokens than this with ``context_length_exceeded``. Each word counts as a
+            token. 0 means no limit.
+
+    Attributes:
+        url: for `Model`, once it has started.
+        requests: the last 1,000, as they came.
+        refused: why `strict` refused a request, for the last 1,000 refusals.
+        left: how many clients have left before the end of their answer.
+    """
+
+    def __init__(
+        self,
+        script: Function | None = None,
+        *,
+        port: int = 0,
+        pause_s: float = 0.0,
+        strict: bool = False,
+        context: int = 0,
+    ) -> None:
+        self._script = script or Parrot()
+        check(self._script)
+        self._port = port
+        self._pause_s = pause_s
+        self._strict = strict
+        self._context = context
+        self._connections: set[asyncio.Task[None] | None] = set()
+        self.url = ""
+        self.requests: deque[Form] = deque(maxlen=KEPT)
+        self.refused: deque[str] = deque(maxlen=KEPT)
+        self.left = 0
+
+    async def __aenter__(self) -> Self:
+        self._server = await asyncio.start_server(self._connected, "127.0.0.1", self._port)
+        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}/v1"
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._server.close()
+        running = [task for task in self._connections if task is not None]
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+        await self._server.wait_closed()
+
+    async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connection = asyncio.current_task()
+        self._connections.add(connection)
+        try:
+            with suppress(ConnectionError, EOFError, asyncio.LimitOverrunError):
+                body = await _read(reader, writer)
+                if body is not None:
+                    await self._until_left(reader, asyncio.create_task(self._answer(body, writer)))
+        finally:
+            writer.close()
+            self._connections.discard(connection)
+
+    async def _until_left(self, reader: asyncio.StreamReader, answer: asyncio.Task[None]) -> None:
+        """Waits for the end of an answer, and cancels it when the client leaves."""
+        leaves = asyncio.create_task(reader.read(1))
+        try:
+            await asyncio.wait({answer, leaves}, return_when=asyncio.FIRST_COMPLETED)
+            self.left += not answer.done() or isinstance(answer.exception(), ConnectionError)
+        finally:
+            answer.cancel()
+            leaves.cancel()
+            await asyncio.gather(answer, leaves, return_exceptions=True)
+
+    async def _answer(self, body: bytes, writer: asyncio.StreamWriter) -> None:
+        try:
+            request: Form = json.loads(body)
+            messages, tools = list[Form](request["messages"]), list[Form](request.get("tools") or [])
+            answer = Scripted(str(request.get("model")), messages)
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
+            _send(writer, 400, _error(f"no chat completion is asked for: {type(error).__name__}: {error}"))
+            return
+        self.requests.append(request)
+        if error_body := self._refuse(messages, answer.asked):
+            _send(writer, 400, error_body)
+            return
+        stream = _Stream(writer) if request.get("stream") else None
+        try:
+            await self._play(answer, stream, writer, (messages, tools))
+        except ConnectionError:
+            raise
+        except Exception as error:  # of the script
+            if stream is None or not stream.begun:
+                text = _error(f"the script failed: {type(error).__name__}: {error}")
+                _send(writer, 500, text, {"X-Should-Retry": "false"})
+
+    def _refuse(self, messages: Sequence[Form], tokens: int) -> str:
+        """The body of the error with which these messages are refused, or an empty string."""
+        if self._strict and (reason := refusal(messages)):
+            self.refused.append(reason)
+            return _error(reason, type="invalid_request_error")
+        if 0 < self._context < tokens:
+            text = (
+                f"This model's maximum context length is {self._context} tokens. "
+                f"However, your messages resulted in {tokens} tokens."
+            )
+            return _error(text, type="invalid_request_error", code="context_length_exceeded")
+        return ""
+
+    async def _play(
+        self, answer: Scripted, stream: _Stream | None, writer: asyncio.StreamWriter, asked: Sequence[list[Form]]
+    ) -> None:
+        finish = ""
+        async with aclosing(results(self._script, *asked)) as pieces:
+            async for piece in pieces:
+                if isinstance(piece, Fault):
+                    finish = piece.finish
+                    if finish:
+                        break
+                    if piece.status and not (stream and stream.begun):
+                        _send(writer, piece.status, piece.body or _error("a scripted fault"), piece.headers)
+                    elif stream:
+                        stream.cut(answer.chunk({"content": "token"}))
+                    return
+                for delta in answer.deltas(piece):
+                    await asyncio.sleep(self._pause_s if "content" in delta else 0)
+                    if stream:
+                        await stream.send(answer.chunk(delta))
+        finish = finish or answer.finish()
+        if stream:
+            await stream.send(answer.chunk({}, finish))
+            await stream.send(answer.last())
+            stream.end()
+        else:
+            _send(writer, 200, json.dumps(answer.whole(finish)))
+
+
+class _Stream:
+    """Server-sent events, in chunks. `begun`: something was sent."""
+
+    def __init__(self, writer: asyncio.StreamWriter) -> None:
+        self._writer = writer
+        self.begun = False
+
+    async def send(self, event: Form) -> None:
+        self._write(_chunk(f"data: {json.dumps(event)}\n\n"))
+        await self._writer.drain()
+
+    def cut(self, event: Form) -> None:
+        """Sends a half."""
+        whole = _chunk(f"data: {json.dumps(event)}\n\n")
+        self._write(whole[: len(whole) // 2])
+
+    def end(self) -> None:
+        self._write(_chunk("data: [DONE]\n\n") + _chunk(""))
+
+    def _write(self, data: bytes) -> None:
+        if not self.begun:
+            data = _head(200, {"Content-Type": "text/event-stream", "Transfer-Encoding": "chunked"}) + data
+        self.begun = True
+        self._writer.write(data)
+
+
+async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes | None:
+    """The body of a request for a chat completion. None: it was another one, and is answered."""
+    first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+    headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+    length = headers.get("content-length", "")
+    if not first.startswith("POST ") or not first.split()[1].partition("?")[0].endswith("/chat/completions"):
+        _send(writer, 404, _error("this server answers POST /v1/chat/completions"))
+    elif not (length.isascii() and length.isdigit()):
+        _send(writer, 411, _error("write the header Content-Length"))
+    elif len(length) > 9 or int(length) > MOST:
+        _send(writer, 413, _error(f"a request has at most {MOST} bytes"))
+    else:
+        return await reader.readexactly(int(length))
+    return None
+
+
+def _send(writer: asyncio.StreamWriter, status: int, body: str, headers: Mapping[str, str] | None = None) -> None:
+    data = body.encode()
+    writer.write(_head(status, {"Content-Type": "application/json", "Content-Length": len(data), **(headers or {})}))
+    writer.write(data)
+
+
+def _head(status: int, headers: Mapping[str, object]) -> bytes:
+    lines = [f"HTTP/1.1 {status} {responses.get(status, '')}", "Connection: close"]
+    return "\r\n".join([*lines, *(f"{name}: {value}" for name, value in headers.items()), "", ""]).encode("latin-1")
+
+
+def _chunk(text: str) -> bytes:
+    data = text.encode()
+    return b"%x\r\n%s\r\n" % (len(data), data)
+
+
+def _error(text: str, **fields: str) -> str:
+    return json.dumps({"error": {"message": text, "type": "scripted", **fields}})
+
+
+async def _serve(port: int, pause_s: float, strict: bool) -> None:
+    async with ScriptedServer(port=port, pause_s=pause_s, strict=strict) as server:
+        sys.stdout.write(f"{server.url}\n")
+        sys.stdout.flush()
+        await asyncio.Event().wait()
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    """Runs the server until it is interrupted."""
+    parser = argparse.ArgumentParser(
+        prog="python -m agentbus.conversations.models._scripted_server",
+        description="An OpenAI-compatible server that repeats what it is told. It prints its URL: set OPENAI_BASE_URL "
+        "to it.",
+    )
+    parser.add_argument("--port", type=int, default=0, help="0 for any that is free")
+    parser.add_argument("--pause", type=float, default=0.02, metavar="SECONDS", help="before each word")
+    parser.add_argument("--strict", action="store_true", help="refuse the histories that real servers refuse")
+    given = parser.parse_args(arguments)
+    with suppress(KeyboardInterrupt):
+        try:
+            asyncio.run(_serve(given.port, given.pause, given.strict))
+        except (OSError, OverflowError) as error:
+            parser.error(f"--port {given.port}: {error}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,97 @@
+"""Sessions as stored bytes. The bytes of two histories, one behind the other, are the history of both."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import cast
+
+from google.protobuf.message import DecodeError
+
+from ...errors import CheckpointInvalid
+from ...wire.v1.sessions_pb2 import SessionHead, SessionHistory
+from .._chat_values import Call, Image, Role, Said
+from ._model import Head
+
+FORMAT = 1
+"""The format that is written. Raise it when older releases would misread the new one."""
+
+
+def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
+    """The bytes of a history. Images are included only with `images`; otherwise their addresses stand for them."""
+    return SessionHistory(
+        said=[
+            SessionHistory.Said(
+                role=each.role,
+                text=each.text,
+                calls=[SessionHistory.Call(id=c.id, name=c.name, arguments=c.arguments) for c in each.calls],
+                call_id=each.call_id,
+                images=[
+                    SessionHistory.Image(media_type=i.media_type, cid=i.cid, data=i.data if images else b"")
+                    for i in each.images
+                ],
+                extra=each.extra,
+                asked_bytes=each.counted[0],
+                asked_tokens=each.counted[1],
+                withheld=each.withheld,
+            )
+            for each in said
+        ]
+    ).SerializeToString()
+
+
+def decode(data: bytes, what: str) -> tuple[Said, ...]:
+    """The history of these bytes. Raises `CheckpointInvalid`; `what` begins its text."""
+    try:
+        read = SessionHistory.FromString(data)
+    except DecodeError:
+        raise CheckpointInvalid(f"{what}: its history is damaged: delete it, or use another name") from None
+    return tuple(
+        Said(
+            role=cast("Role", each.role),
+            text=each.text,
+            calls=tuple(Call(call.id, call.name, call.arguments) for call in each.calls),
+            call_id=each.call_id,
+            images=tuple(Image(image.media_type, image.cid, image.data) for image in each.images),
+            extra=each.extra,
+            counted=(each.asked_bytes, each.asked_tokens),
+            withheld=each.withheld,
+        )
+        for each in read.said
+    )
+
+
+def encode_head(head: Head) -> bytes:
+    """The stored value."""
+    return SessionHead(
+        format=FORMAT,
+        name=head.name,
+        turn=head.turn,
+        changed_s=head.changed_s,
+        first=head.first,
+        end=head.end,
+        expires_s=head.expires_s,
+        kept=head.kept,
+        tail=head.tail,
+    ).SerializeToString()
+
+
+def decode_head(value: bytes, what: str) -> Head:
+    """The head of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    try:
+        read = SessionHead.FromString(value)
+    except DecodeError:
+        raise CheckpointInvalid(f"{what}: this is no session: delete it, or use another name") from None
+    if read.format != FORMAT:
+        raise CheckpointInvalid(
+            f"{what}: it has format {read.format}, and this release of agentbus reads {FORMAT}: use the newest release"
+        )
+    return Head(
+        name=read.name,
+        turn=read.turn,
+        changed_s=read.changed_s,
+        first=read.first,
+        end=read.end,
+        expires_s=read.expires_s,
+        kept=read.kept,
+        tail=read.tail,
+    )

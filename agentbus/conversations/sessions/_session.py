@@ -1,0 +1,224 @@
+"""A session as a turn uses it: what was said, and a way to add to it within a limit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from operator import is_
+from typing import TypeAlias
+
+from ...agents._context import Context
+from ...errors import AgentBusError
+from ...storage.turns.context import TurnContext
+from .._chat_values import Said
+from ._attachments import Attachments
+from ._codec import decode, encode
+from ._history_repair import closing, joined
+from ._history_store import Archive
+from ._model import Overflow, SessionFull
+from ._open_turns import OpenTurns
+from ._truncation import oldest
+
+Summarize: TypeAlias = Callable[[Sequence[Said]], Awaitable[str]]
+"""Writes a summary of messages."""
+
+ASKED = "Summarize our conversation so far."
+FRAMING = 48
+"""Bytes that a stored message has besides its text."""
+SUMMARY_S = 60.0
+"""Seconds that a summary may take."""
+
+
+@dataclass(frozen=True, slots=True)
+class _State:
+    """What was said, and its bytes."""
+
+    said: tuple[Said, ...] = ()
+    size: int = 0
+
+
+class Session:
+    """A conversation that an agent remembers.
+
+    Args:
+        ctx: of the turn.
+        name: the session's.
+        archive: where it is kept.
+        limit: its bytes, at most.
+        overflow: what happens when it reaches the limit, or the model's context.
+
+    Attributes:
+        summarize: writes the summaries for `overflow="summarize"`. None: the oldest turns are dropped.
+        attachments: holds its images.
+    """
+
+    def __init__(self, ctx: Context, name: str, archive: Archive, *, limit: int, overflow: Overflow) -> None:
+        self.ctx = ctx
+        self.name = name
+        self.summarize: Summarize | None = None
+        self._archive = archive
+        self._limit = limit
+        self.overflow: Overflow = overflow
+        self.attachments = Attachments(ctx, archive.store, archive.keep_s)
+        self.turns = OpenTurns()
+        self._state = _State()
+        self._adding = asyncio.Lock()
+        self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # a write that was not answered
+
+    @property
+    def said(self) -> Sequence[Said]:
+        """All messages that are kept, the oldest first. Each tool call is followed by its result, save the last."""
+        return self._state.said
+
+    async def restore(self) -> None:
+        """Reads what was said, and answers the calls at its end that got no result, as their turn has died; but not for
+        a durable turn, which goes on.
+
+        Raises:
+            CheckpointInvalid: the stored bytes are damaged, or of a later release.
+        """
+        data = await self._archive.begin()
+        self._state = _State(decode(data, f"session {self.name!r}"), len(data))
+        lasting = isinstance(self.ctx, TurnContext)
+        missing = () if lasting else closing(self._state.said)  # these few bytes may exceed the limit
+        if self._archive.worn:
+            await self._store((), self._with(missing), self._archive.rewrite(data + encode(missing)))
+        elif missing:
+            await self._store((), self._with(missing), self._archive.add(encode(missing)))
+
+    async def add(self, *said: Said) -> None:
+        """Stores messages, all or none, and returns when they are stored. If a call before them has no result, one is
+        added that says so. After `StorageFailed` or a cancellation, repeat the call: nothing is stored twice.
+
+        Raises:
+            SessionFull: they do not fit. Nothing was stored.
+            SessionLost: another turn has continued the session. Nothing was stored.
+            StorageFailed: the storage did not answer in time. They may be stored.
+            ConfigurationError: a tool's result without its call.
+        """
+        async with self._adding:
+            if self._unsure is not None and await self._was_stored(said):
+                return
+            history = self._state.said + joined(self._state.said, said)
+            await self._replace(said, await self.within_limit(history))
+
+    async def replace(self, history: Sequence[Said]) -> None:
+        """Stores a whole history in place of the present one, without checking the limit. Raises as `add`."""
+        async with self._adding:
+            await self.settle()
+            await self._replace(None, tuple(history))
+
+    async def settle(self) -> None:
+        """Updates `said` after a write that was cancelled or not confirmed."""
+        if self._unsure is not None:
+            await self._was_stored(())
+
+    async def _replace(self, said: tuple[Said, ...] | None, history: tuple[Said, ...]) -> None:
+        old = self._state.said
+        if not self._archive.worn and self._continues(history):
+            new = history[len(old) :]
+            await self._store(said, self._with(new), self._archive.add(encode(new)))
+            return
+        data = encode(history)
+        await self._store(said, _State(history, len(data)), self._archive.rewrite(data))
+        kept = {image for each in history for image in each.images}
+        with suppress(AgentBusError):  # they expire in any case
+            await self.attachments.remove(image for each in old for image in each.images if image not in kept)
+
+    def _continues(self, history: Sequence[Said]) -> bool:
+        """Whether a history begins with the very messages that are stored."""
+        return len(history) >= len(self._state.said) and all(map(is_, self._state.said, history))
+
+    def _with(self, new: tuple[Said, ...]) -> _State:
+        return _State(self._state.said + new, self._state.size + len(encode(new)))
+
+    async def _store(self, said: tuple[Said, ...] | None, state: _State, writing: Awaitable[None]) -> None:
+        self._unsure = said, state
+        await writing
+        self._state, self._unsure = state, None
+
+    async def _was_stored(self, said: tuple[Said, ...]) -> bool:
+        """Finds out whether the last messages were stored, and whether these are the same."""
+        assert self._unsure is not None
+        before, state = self._unsure
+        stored = await self._archive.settle()
+        self._unsure = None
+        if stored:
+            self._state = state
+        return stored and before == said
+
+    # -- the limit -------------------------------------------------------------------------------------------------
+
+    def room(self, coming: Sequence[Said]) -> int:
+        """Bytes that an answer, or the results of a round of tools, may have after the messages that are `coming`.
+
+        A quarter of the limit stays free, so that the next question does not displace the answer at once.
+        """
+        for_results = bool(coming) and coming[-1].role == "tool"
+        if self.overflow == "refuse":
+            free = self._limit - self._state.size - len(encode(coming))
+            return max((free * 3 // 4 if for_results else free) - FRAMING, 0)
+        said = [*self._state.said, *coming]
+        question = next((each for each in reversed(said) if each.role == "user"), None)
+        staying = [each for each in said if each.role == "system" or each is question]
+        if for_results:
+            staying += said[-len(coming) - 1 :]
+        return max((self._limit - len(encode(staying))) * 3 // 4 - FRAMING, 0)
+
+    async def within_limit(self, history: tuple[Said, ...]) -> tuple[Said, ...]:
+        """The history, shortened to about half of the limit if it exceeds the limit. Stores nothing.
+
+        Raises:
+            SessionFull: it does not fit.
+        """
+        new = history[len(self._state.said) :]
+        size = self._with(new).size if self._continues(history) else len(encode(history))
+        if size <= self._limit:
+            return history
+        if self.overflow == "refuse":
+            raise self._full(size, "and it refuses what is beyond: use overflow='summarize' or 'drop_oldest'")
+        sizes = [len(encode([each])) for each in history]
+        gone = oldest(history, sizes, self._limit // 2)
+        size = sum(sizes) - sum(sizes[position] for position in gone)
+        if size > self._limit:
+            raise self._full(size, "of which nothing can be left out: use shorter messages")
+        return await self.without(history, gone, self._limit - size)
+
+    async def without(self, history: Sequence[Said], gone: Collection[int], room: int) -> tuple[Said, ...]:
+        """The history without the messages at some positions. If `overflow` asks for a summary, and the summary fits
+        into `room` bytes, it takes their place. Stores nothing."""
+        rest = [each for position, each in enumerate(history) if position not in gone]
+        summary = await self._summary([history[position] for position in sorted(gone)], room)
+        first = next((at for at, each in enumerate(rest) if each.role != "system"), len(rest))
+        return (*rest[:first], *summary, *rest[first:])
+
+    async def _summary(self, gone: Sequence[Said], room: int) -> tuple[Said, ...]:
+        """A turn with a summary of these messages; nothing if they are dropped without one."""
+        if self.overflow != "summarize":
+            return ()
+        reason = "no function for summaries is set"
+        if self.summarize is not None:
+            try:
+                async with asyncio.timeout(SUMMARY_S):
+                    text = await self.summarize(gone)
+                summary = joined((), (Said("user", ASKED), Said("assistant", text)))
+                if len(encode(summary)) <= room:
+                    return summary
+                reason = f"the summary is too long: {len(text)} characters"
+            except Exception as error:
+                reason = f"{type(error).__name__}: {error}"
+        self.ctx.log.warning(
+            "the oldest messages of a session were dropped without a summary",
+            session=self.name,
+            messages=len(gone),
+            reason=reason,
+        )
+        return ()
+
+    def _full(self, size: int, why: str) -> SessionFull:
+        return SessionFull(
+            f"session {self.name!r}: {size} bytes are more than its limit of {self._limit}, {why}, a greater limit, or"
+            " another session. Nothing was stored"
+        )

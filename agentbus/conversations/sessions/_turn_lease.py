@@ -1,0 +1,69 @@
+"""One turn of a session at a time, on whatever node: a lease."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+
+from ...agents._context import Context
+from ...errors import DeadlineExceeded
+from ...storage import Bucket, Entry
+from ...storage.leases import Holder, LeaseConfig, Leases
+from ._history_store import FORGOTTEN_S
+from ._liveness import Judge
+
+CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)
+WAIT_S = 300.0
+"""Seconds that a turn waits for another one, where no requester sets a deadline."""
+ANSWER_S = 0.2
+"""Seconds before the requester's deadline at which the waiting ends, so that the error reaches the requester."""
+
+
+@asynccontextmanager
+async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[str, None]:
+    """Waits until no other turn has the session; then it has this one, until the end of the block.
+
+    Returns:
+        A name of this turn, different from those of all others.
+
+    Raises:
+        DeadlineExceeded: another one still had it at the deadline of the request.
+    """
+    me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x}", epoch=ctx.epoch, node=ctx.node)
+    left_s = ctx.deadline_s
+    patience_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
+    async with Leases(_Store(bucket), me, config=CONFIG, judge=Judge(ctx)) as leases:
+        try:
+            await leases.acquire(key, timeout_s=patience_s)
+        except DeadlineExceeded:
+            holder = leases.lease(key).holder
+            raise DeadlineExceeded(
+                f"session {name!r} of agent {ctx.me!r}: another turn had it for {patience_s:.3g} s"
+                f"{f', on node {holder.node!r}' if holder else ''}: ask again later, or with a greater timeout_s"
+            ) from None
+        yield str(me)
+
+
+class _Store:
+    """The store of one lease. A lease that was given back is an empty value that expires: so it takes one write, and
+    leaves nothing for ever."""
+
+    def __init__(self, bucket: Bucket) -> None:
+        self._bucket = bucket
+        self._free = 0  # the revision of the empty value
+
+    async def get(self, key: str) -> Entry | None:
+        entry = await self._bucket.get(key)
+        self._free = 0 if entry is None or entry.value else entry.revision
+        return None if self._free else entry
+
+    async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
+        if self._free:
+            return await self._bucket.update(key, value, self._free, ttl_s=ttl_s)
+        return await self._bucket.create(key, value, ttl_s=ttl_s)
+
+    async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
+        return await self._bucket.update(key, value, revision, ttl_s=ttl_s)
+
+    async def delete(self, key: str, *, revision: int | None = None) -> int:
+        return await self._bucket.update(key, b"", revision or 0, ttl_s=FORGOTTEN_S)

@@ -1,0 +1,97 @@
+"""A model that another agent hosts, as a turn asks it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+
+from ...agents._context import Context
+from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
+from ...storage.turns import TurnInterrupted, sub_turn
+from .._chat_values import DEFAULTS, Heard, Offer, Options, Said
+from .._fitting import Window
+from .._remote_errors import own_errors
+from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
+
+PATIENCE_S = 30.0
+"""Seconds for which a durable turn waits for a node that hosts the model, if there is none."""
+PAUSE_S = 0.5
+"""Seconds between two attempts to reach one."""
+
+
+@dataclass(frozen=True, slots=True)
+class SharedModel:
+    """A model in one turn.
+
+    Attributes:
+        ctx: of the turn.
+        to: the name of the agent that is the model.
+        session: the session's name.
+        longest: tokens of the longest answer; 0: the model's own limit.
+        options: what the asker chooses.
+        window: the context for which the asker shortens the history.
+    """
+
+    ctx: Context
+    to: str
+    session: str
+    longest: int = 0
+    options: Options = DEFAULTS
+    window: Window = field(default_factory=Window)
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
+    ) -> AsyncGenerator[Heard | None, None]:
+        """See `Provider`. In a durable turn, the answer is kept: a process that continues the turn gets the same one.
+
+        Raises:
+            ModelFailed: there is no whole answer; the type says why.
+            NoResponders: no node hosts the model.
+            DeadlineExceeded: the process that has the question is lost, or the time of the turn's own request is over.
+            BudgetExceeded, HandlerFailed: so the model's node has answered.
+        """
+        longest, turn = longest or self.longest, self.ctx.message_id
+        question = encode_question(
+            said,
+            offers,
+            longest=longest,
+            session=self.session,
+            turn=turn,
+            options=self.options,
+            context=self.window.tokens,
+        )
+        with own_errors(), sub_turn(self.ctx, f"ask {self.to}") as once:
+            answer = self._once(AskModelOnce(id=once, question=question)) if once else self._now(question)
+            async with aclosing(answer) as pieces:
+                async for piece in pieces:
+                    yield decode(piece)
+
+    async def _now(self, question: AskModel | AskModelOnce) -> AsyncGenerator[ModelPiece, None]:
+        async with self.ctx.stream(question, ModelPiece, to=self.to) as answer:
+            async for piece in answer:
+                yield piece
+
+    async def _once(self, question: AskModelOnce) -> AsyncGenerator[ModelPiece, None]:
+        """The whole answer, even if the node dies that gives it: another one that hosts the model goes on with it."""
+        got, alone_s = 0, self.ctx.now()
+        while True:
+            number, begun_s = 0, self.ctx.now()
+            try:
+                async with aclosing(self._now(question)) as pieces:
+                    async for piece in pieces:
+                        number += 1
+                        if number > got:  # else it came before
+                            yield piece
+                return
+            except TurnInterrupted:  # the stream has waited for another host already
+                raise
+            except (NoResponders, DeadlineExceeded, Busy, NotConnected):
+                now = self.ctx.now()
+                if number > got or now - begun_s > PATIENCE_S:
+                    alone_s = now
+                elif now - alone_s > PATIENCE_S:
+                    raise
+            got = max(got, number)
+            await asyncio.sleep(PAUSE_S)

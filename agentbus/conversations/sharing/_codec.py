@@ -1,0 +1,118 @@
+"""Questions to models, and the pieces of their answers, as messages. What comes from others is not trusted."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, cast
+
+from ...errors import SchemaMismatch
+from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, ModelPiece, TokenUsage
+from ...wire.v1.sessions_pb2 import SessionHistory
+from ...wire.v1.tools_pb2 import OfferedTool
+from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from ..models._settings import check_settings
+from ..sessions import _codec as histories
+
+__all__ = [
+    "AskModel",
+    "AskModelOnce",
+    "ModelPiece",
+    "decode",
+    "decode_options",
+    "decode_question",
+    "encode",
+    "encode_question",
+]
+
+
+def encode_question(
+    said: Sequence[Said],
+    offers: Sequence[Offer],
+    *,
+    longest: int,
+    session: str,
+    turn: str,
+    options: Options = DEFAULTS,
+    context: int = 0,
+) -> AskModel:
+    """A question as it travels. `context`: the tokens for which the history was shortened."""
+    valid = [replace(each, text=_valid(each.text)) for each in said]
+    tools = [
+        OfferedTool(name=offer.name, description=_valid(offer.description), schema=json.dumps(offer.schema))
+        for offer in offers
+    ]
+    history = SessionHistory.FromString(histories.encode(valid, images=True))
+    chosen = ModelOptions(
+        settings=json.dumps(dict(options.settings)),
+        schema="" if options.schema is None else json.dumps(options.schema),
+        timeout_s=options.timeout_s,
+        context=context,
+    )
+    return AskModel(history=history, tools=tools, longest=longest, session=session, turn=turn, options=chosen)
+
+
+def decode_options(asked: AskModel) -> Options:
+    """What the asker has chosen. Raises `SchemaMismatch`, also for settings that would defeat budgets."""
+    chosen = asked.options
+    try:
+        settings = check_settings(json.loads(chosen.settings or "{}"))
+        schema = dict[str, Any](json.loads(chosen.schema)) if chosen.schema else None
+    except (ValueError, TypeError, RecursionError) as error:
+        raise SchemaMismatch(f"the options of a question to a model are invalid: {error}") from None
+    return Options(settings=settings, schema=schema, timeout_s=chosen.timeout_s if 0 < chosen.timeout_s < 1e9 else 0.0)
+
+
+def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
+    """What was said, and the tools. Raises `SchemaMismatch`: a tool's arguments have no schema."""
+    offers: list[Offer] = []
+    for tool in asked.tools:
+        try:
+            schema: Any = json.loads(tool.schema)
+        except (ValueError, RecursionError):
+            schema = None
+        if not isinstance(schema, dict):
+            raise SchemaMismatch(f"tool {tool.name!r}: its schema is no object in JSON")
+        offers.append(Offer(tool.name, tool.description, cast("dict[str, Any]", schema)))
+    return histories.decode(asked.history.SerializeToString(), "the question"), offers
+
+
+def encode(piece: Heard | None) -> ModelPiece:
+    """A piece of an answer; None: the answer begins anew."""
+    match piece:
+        case None:
+            return ModelPiece(again=True)
+        case str():
+            return ModelPiece(text=piece)
+        case Call():
+            name, arguments = _valid(piece.name), _valid(piece.arguments)
+            return ModelPiece(call=SessionHistory.Call(id=_valid(piece.id), name=name, arguments=arguments))
+        case Usage():
+            return ModelPiece(usage=TokenUsage(asked=max(0, piece.asked), answered=max(0, piece.answered)))
+        case Extra():
+            return ModelPiece(extra=piece.fields)
+        case Progress():
+            return ModelPiece(progress=piece.size)
+
+
+def decode(piece: ModelPiece) -> Heard | None:
+    """The piece; None: the answer begins anew."""
+    match piece.WhichOneof("kind"):
+        case "call":
+            return Call(piece.call.id, piece.call.name, piece.call.arguments)
+        case "usage":
+            return Usage(piece.usage.asked, piece.usage.answered)
+        case "extra":
+            return Extra(piece.extra)
+        case "progress":
+            return Progress(piece.progress)
+        case "again":
+            return None
+        case _:
+            return piece.text
+
+
+def _valid(text: str) -> str:
+    """The text without halves of characters, which no message takes."""
+    return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")

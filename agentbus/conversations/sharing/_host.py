@@ -1,0 +1,84 @@
+"""A model as an agent: it answers those that ask it by its name."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Any
+
+from google.protobuf.message import Message
+
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import rpc
+from ...agents._middleware import Handler
+from ...errors import ModelRefused, Unauthorized
+from .._chat_values import DEFAULTS, Extra, Offer, Options, Progress, Provider, Said
+from .._durable_steps import answered
+from .._fitting import CERTAINLY, Window
+from .._sizes import Scale, request_size
+from ._codec import AskModel, AskModelOnce, ModelPiece, decode_options, decode_question, encode
+
+AT_ONCE = 256
+"""Questions that are answered at the same time, of each kind. `rate=` of the model sets its pace."""
+
+
+def _of_the_asker(handler: Handler) -> Handler:
+    """Nobody gets the answers of others, or gives them another question."""
+
+    async def checked(asked: AskModelOnce, ctx: Context) -> Message | None:
+        if not asked.id.startswith(f"{ctx.sender}:"):
+            raise Unauthorized(f"a question to a model has the id {asked.id!r}: it has to begin with the asker's name")
+        return await handler(asked, ctx)
+
+    return checked
+
+
+class HostedModel(Agent):
+    """Answers questions of other agents, of each durable turn once."""
+
+    settings: dict[str, Any]
+    context: int
+    longest: int
+
+    @abstractmethod
+    def _answering(self, ctx: Context, *, session: str, turn: str, options: Options = DEFAULTS) -> Provider:
+        """The model, for a question that was asked in this session and turn."""
+
+    @rpc(AskModel, ModelPiece, concurrency=AT_ONCE)
+    async def _answer(self, asked: AskModel, ctx: Context) -> AsyncIterator[ModelPiece]:
+        async with aclosing(self._pieces(asked, ctx)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    @rpc(AskModelOnce, ModelPiece, concurrency=AT_ONCE, durable=lambda asked: asked.id, middleware=(_of_the_asker,))
+    async def _answer_once(self, asked: AskModelOnce, ctx: Context) -> AsyncIterator[ModelPiece]:
+        async with aclosing(self._pieces(asked.question, ctx)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    async def _pieces(self, asked: AskModel, ctx: Context) -> AsyncGenerator[ModelPiece, None]:
+        said, offers = decode_question(asked)
+        session, turn = (f"{ctx.sender}/{name}" for name in (asked.session, asked.turn))
+        options, has_options = decode_options(asked), asked.HasField("options")
+        if has_options and self.context:
+            self._check_size(said, offers, asked.options.context)
+        options = replace(options, settings={**options.settings, **self.settings})
+        model = self._answering(ctx, session=session, turn=turn, options=options)
+        async with aclosing(answered(ctx, model, said, offers, asked.longest)) as pieces:
+            async for piece in pieces:
+                if has_options or not isinstance(piece, Extra | Progress):
+                    yield encode(piece)
+
+    def _check_size(self, said: Sequence[Said], offers: Sequence[Offer], assumed: int) -> None:
+        """Refuses a long history as a server would, so that the asker learns this model's context and shortens it."""
+        scale, size = Scale.of(said), request_size(said, offers)
+        can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in said)
+        room = Window(self.context, self.longest).room(scale)
+        if size > (room if can_shorten else scale.size_of(round(CERTAINLY * self.context))):
+            raise ModelRefused(
+                f"the model's maximum context length is {self.context} tokens, and the question has about"
+                f" {scale.tokens_of(size)}. Ask a shorter question"
+            )

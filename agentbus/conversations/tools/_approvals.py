@@ -1,0 +1,162 @@
+"""Calls of tools that wait for a person, and how their turn learns of it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping
+from contextlib import ExitStack
+from contextvars import ContextVar, copy_context
+from dataclasses import dataclass
+from types import SimpleNamespace
+from typing import Any
+
+from ...agents._context import Context
+from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
+from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
+from ...messaging._serialization import full_name
+from ...storage.turns.context import TurnContext
+from ._codec import ToolApproval
+from ._results import whole_text_of
+from ._waiting import report_to, waiting
+
+MAX_BYTES = 256 * 1024
+"""Of the arguments that a person is to approve: they have to be shown whole."""
+
+
+@dataclass(frozen=True, slots=True)
+class Approval:
+    """What the calls of a tool need.
+
+    Attributes:
+        name: of the approval.
+        when: returns whether a call needs it, by its arguments; None: each does.
+    """
+
+    name: str
+    when: Callable[[Any], object] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """Who calls a tool.
+
+    Attributes:
+        session: where its model talks; empty if nobody can make the call again there.
+        tell: takes the name of each approval that a person is asked for.
+    """
+
+    session: str
+    tell: Callable[[str], object]
+
+
+TURN: ContextVar[Turn | None] = ContextVar("the turn that calls a tool", default=None)
+
+
+def lasting(session: str, ctx: Context) -> str:
+    """The name of a session for `together`, by which a call that is made again is known. One without a name of its own
+    has that of its first message in a durable turn, with which another process may go on; and else none: nobody can go
+    on with it."""
+    own = f"{ctx.message_id} "
+    if not session.startswith(own) or own == " ":
+        return session
+    return ctx.message_id if _lasts(ctx) else ""
+
+
+def _lasts(ctx: Context) -> bool:
+    """Whether the work goes on after a restart: a durable turn, or what an agent does by itself."""
+    return isinstance(ctx, TurnContext) or not ctx.message_id
+
+
+async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> AsyncGenerator[str | list[str], None]:
+    """Runs the calls of a turn at the same time. Yields the name of each approval that a person is asked for meanwhile,
+    and then the list of their results."""
+    asked: asyncio.Queue[str | None] = asyncio.Queue()
+
+    async def run() -> list[str]:
+        turn = Turn(session, asked.put_nowait)
+        TURN.set(turn)
+        report_to(turn.tell)
+        return await asyncio.gather(*calls)
+
+    work = asyncio.create_task(run(), name="tools of a turn", context=copy_context())
+    work.add_done_callback(lambda _: asked.put_nowait(None))
+    try:
+        while (approval := await asked.get()) is not None:
+            yield approval
+        yield work.result()
+    finally:
+        if not work.done():
+            work.cancel()
+            await asyncio.wait({work})
+
+
+async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], ctx: Context) -> None:
+    """Returns when the call may run: people have agreed, or need not be asked.
+
+    Raises:
+        Refused: a person has said no.
+        DeadlineExceeded: nobody has answered in time.
+        Busy: too many calls wait, or the desk is closed.
+        ConfigurationError: see `desk_for`.
+        PayloadTooLarge, ValueError: nobody could read the arguments.
+    """
+    if not asks_for(approval.when, SimpleNamespace(**arguments), ctx.log.bind(tool=tool)):
+        return
+    turn = TURN.get() or Turn("", str)
+    question = _question(approval.name, tool, _shown(ctx.origin, arguments), ctx)
+    desk = desk_for(approval, tool, ctx)
+    wait = waiting(approval.name, ctx)
+    with ExitStack() as stack:
+        if isinstance(desk, KeepingDesk) and (turn.session or _lasts(ctx)):
+            call = (ctx.me, tool, approval.name, turn.session or ctx.message_id, question.payload)
+            await desk.keep_asking(question, repr(call), lambda: stack.enter_context(wait))
+        else:
+            await _ask(desk, question, lambda: stack.enter_context(wait))
+
+
+def desk_for(approval: Approval, tool: str, ctx: Context) -> ApprovalDesk:
+    """The agent that asks people. Raises `ConfigurationError` if the node has none."""
+    desk = ctx._host.approvals  # pyright: ignore[reportPrivateUsage]
+    if desk is None:
+        raise ConfigurationError(
+            f"tool {tool!r} needs a person's approval ({approval.name}), and node {ctx.node!r} has no desk to ask at: "
+            "add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
+        )
+    return desk
+
+
+def _shown(origin: str, arguments: Mapping[str, Any]) -> bytes:
+    """What the person sees, as a `ToolApproval`: each argument by itself, as protobuf keeps no order in a map."""
+    each = (ToolApproval(arguments={name: whole_text_of(value)}) for name, value in arguments.items())
+    return b"".join(part.SerializeToString() for part in (ToolApproval(origin=origin), *each))
+
+
+def _question(approval: str, tool: str, payload: bytes, ctx: Context) -> Question:
+    if len(payload) > MAX_BYTES:
+        raise PayloadTooLarge(f"{len(payload)} bytes are more than a person can approve: at most {MAX_BYTES}")
+    _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
+    first = "" if isinstance(cause, str) else cause.first
+    return Question(
+        approval=approval,
+        agent=ctx.me,
+        behavior=tool,
+        sender=ctx.sender,
+        message_id=ctx.message_id,
+        type=full_name(ToolApproval),
+        payload=payload,
+        wait_s=ctx.deadline_s,
+        origin=ctx.origin,
+        causes=tuple(dict.fromkeys(filter(None, (first, ctx.cause, ctx.message_id)))),
+    )
+
+
+async def _ask(desk: ApprovalDesk, question: Question, asked: Callable[[], object]) -> None:
+    answered: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
+    withdraw = desk.ask_approval(question, answered.set_result)
+    try:
+        asked()
+        error = await answered
+    finally:
+        withdraw()
+    if error is not None:
+        raise error

@@ -1,0 +1,36 @@
+"""The messages by which agents offer their tools to one another. Received offers are not trusted."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any, cast
+
+from ...wire.v1.tools_pb2 import CallTool, FindTools, FoundTools, OfferedTool, ToolApproval, ToolResult
+from .._chat_values import Offer
+
+__all__ = ["CallTool", "FindTools", "FoundTools", "ToolApproval", "ToolResult", "decode", "encode"]
+
+NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
+"""The names that models' servers take."""
+LONGEST_S = 86_400.0
+"""Seconds that another agent's tool may take, whatever it says."""
+
+
+def encode(offer: Offer, timeout_s: float) -> OfferedTool:
+    """A tool as other agents learn of it; `timeout_s`: how long a call may take."""
+    schema = json.dumps(offer.schema, ensure_ascii=False)
+    return OfferedTool(name=offer.name, description=offer.description, schema=schema, timeout_s=timeout_s)
+
+
+def decode(found: FoundTools) -> Iterator[tuple[Offer, float]]:
+    """The tools that an agent offers, with the seconds that a call may take. Leaves out those that no model can
+    call."""
+    for tool in found.tools:
+        try:
+            schema: Any = json.loads(tool.schema)
+        except (ValueError, RecursionError):
+            continue
+        if NAME.fullmatch(tool.name) and isinstance(schema, dict) and 0 < tool.timeout_s <= LONGEST_S:
+            yield Offer(tool.name, tool.description, cast("dict[str, Any]", schema)), tool.timeout_s

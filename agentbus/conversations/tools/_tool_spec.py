@@ -1,0 +1,68 @@
+"""What a model may know of a function: kept in the function itself by `@tool`, or made of it when it is needed."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ...errors import DefinitionError
+from .._chat_values import Offer
+from ._approvals import Approval
+from ._argument_schema import Arguments
+from ._codec import NAME
+from ._docstrings import read_docstring
+
+TIMEOUT_S = 60.0
+"""Seconds that a call may take unless the tool says otherwise."""
+MARK = "__agentbus_tool__"
+"""The attribute of a function that keeps it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Marked:
+    """What a model may know of a function.
+
+    Attributes:
+        offer: as a model sees it.
+        arguments: checks what a model wrote.
+        tags: words by which other agents find it.
+        timeout_s: the longest time of a call, seconds, without the time in which people are asked.
+        approval: what people have to agree to before a call; None for nothing.
+    """
+
+    offer: Offer
+    arguments: Arguments
+    tags: tuple[str, ...] = ()
+    timeout_s: float = TIMEOUT_S
+    approval: Approval | None = None
+
+
+def described(
+    function: Callable[..., Any],
+    tags: tuple[str, ...] = (),
+    timeout_s: float = TIMEOUT_S,
+    approval: Approval | None = None,
+    *,
+    method: bool = False,
+    names: Mapping[str, Any] | None = None,
+) -> Marked:
+    """What a model may know of a function; for the arguments see `Arguments`. Raises `DefinitionError`."""
+    name = getattr(function, "__name__", "")
+    where = f"tool {getattr(function, '__qualname__', repr(function))}"
+    if not NAME.fullmatch(name):
+        raise DefinitionError(f"{where}: models call it by name: write a function with one, of up to 64 ASCII letters")
+    if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
+        raise DefinitionError(f"{where}: it has a `yield`, and a model reads one result: return a list")
+    text, arguments = read_docstring(function.__doc__ or "")
+    if not text:
+        raise DefinitionError(f"{where}: a model chooses by the description: write a docstring that says what it does")
+    taken = Arguments(function, method=method, described=arguments, names=names)
+    return Marked(Offer(name, text, taken.schema), taken, tags, timeout_s, approval)
+
+
+def marked(member: object) -> Marked | None:
+    """What `@tool` has noted of a function or method; None if it is not marked."""
+    found = getattr(member, MARK, None)
+    return found if isinstance(found, Marked) else None
