@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
     from .bidding._award_rules import lowest_bid, second_price
+    from .declared._field_options import Time, field
     from .declared._from_dict import from_dict
+    from .declared._message import Message
     from .declared._to_dict import to_dict
-    from .declared.fields import Time, field
-    from .declared.message import Message
     from .errors import (
         AgentBusError,
         AllFailed,

@@ -113,7 +113,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
         "agentbus.agents._bidding_policies",
         "agentbus.bidding._contract_net",
         "agentbus.content._service",
-        "agentbus.declared.message",
+        "agentbus.declared._message",
         "agentbus.messaging._dead_letters",
         "agentbus.runtime._approval_worker",
         "agentbus.runtime._bidder",

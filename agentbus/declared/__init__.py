@@ -12,13 +12,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .fields import Time, field
-    from .message import Message
+    from ._field_options import Time, field
+    from ._message import Message
 else:
     from .._moved import served
 
-    _fields = served(__name__, "agentbus.declared.fields", "Time", "field")
-    _messages = served(__name__, "agentbus.declared.message", "Message")
+    _fields = served(__name__, "agentbus.declared._field_options", "Time", "field")
+    _messages = served(__name__, "agentbus.declared._message", "Message")
 
     def __getattr__(name: str) -> object:
         return (_messages if name == "Message" else _fields)(name)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 PACE: str = Pace.DESCRIPTOR.full_name
 DESCRIBE = "agentbus.wire.v1.DescribeTypes"
-"""The question for message types. `declared.codec` has the type itself, and is imported for the first question."""
+"""The question for message types. `declared._codec` has the type itself, and is imported for the first question."""
 UNKNOWN = Rate(per_s=100.0, burst=100)
 """How many "no such behavior" answers one sender gets, on nodes with `Limits`."""
 
@@ -212,7 +212,7 @@ class Intake:
 
     def _describe(self, inbound: Inbound) -> None:
         """Describes message types: those that are asked for, or all that this agent hears and answers."""
-        from ..declared.codec import DescribeTypes, described
+        from ..declared._codec import DescribeTypes, described
 
         behaviors = self._host.behaviors
         own = [

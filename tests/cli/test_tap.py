@@ -15,7 +15,7 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus._subjects import Subjects
 from agentbus.cli._tap._decoding import open_body, type_in
 from agentbus.cli._types._registry import KnownTypes, load_types
-from agentbus.declared.codec import DESCRIBE, TypeDescriptions
+from agentbus.declared._codec import DESCRIBE, TypeDescriptions
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame
 from examples.climate.v1.climate_pb2 import Alarm, Reading
 from tests.cli.commands import ROOT, agentbus, end, finish, line, line_with, running

@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from agentbus.declared.codec import DescribeTypes, TypeDescriptions
+from agentbus.declared._codec import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
 from agentbus.messaging._inbound_message import is_json

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from agentbus.declared.codec import files_of
-from agentbus.declared.draft import FOLDER
-from agentbus.declared.message import declared
+from agentbus.declared._class_parser import FOLDER
+from agentbus.declared._codec import files_of
+from agentbus.declared._message import declared
 from agentbus.errors import AgentNotFound, ConfigurationError
 
 from .._user_imports import import_here

@@ -50,7 +50,7 @@ class KnownTypes:
             if isinstance(file, FileDescriptor):
                 self.add_file(file, descriptor_pool.Default())
         if "agentbus.declared" in sys.modules:
-            from agentbus.declared.message import declared
+            from agentbus.declared._message import declared
 
             for made in declared().values():
                 self.add_file(cast("FileDescriptor", made.DESCRIPTOR.file), descriptor_pool.Default())

@@ -11,7 +11,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSe
 from google.protobuf.message import DecodeError
 
 from agentbus._subjects import Subjects, check_name
-from agentbus.declared.codec import DESCRIBE, DescribeTypes, TypeDescriptions
+from agentbus.declared._codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.messaging._inbound_message import foreign_error
 

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import DefinitionError
-from .fields import Time
+from ._field_options import Time
 
 KEYS: frozenset[type] = frozenset({str, int, bool})
 SUPPORTED = (

@@ -15,7 +15,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
 from ._times import timestamp
-from .types import TIMESTAMP, Shape
+from ._type_mapping import TIMESTAMP, Shape
 
 _BASE: Any = DescriptorProto.__mro__[1]
 """The class that has the fields of all messages."""

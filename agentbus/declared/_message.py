@@ -23,11 +23,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import DefinitionError
 from ._changed_types import check_when_parsing
+from ._class_parser import drafted
 from ._default_package import unreported
-from .access import KEPT, accept_time_strings, access
-from .draft import drafted
-from .fields import field
-from .types import MESSAGE
+from ._field_access import KEPT, accept_time_strings, access
+from ._field_options import field
+from ._type_mapping import MESSAGE
 
 NOTEBOOK = "notebook"
 """The package of what is declared in no file."""

@@ -12,9 +12,9 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 from google.protobuf.message import Message
 
 from ..errors import DefinitionError
-from .fields import MISSING, FieldOptions
-from .numbers import RESERVED, number_of
-from .types import MESSAGE, Kind, Reader, Shape, unknown_name
+from ._field_numbers import RESERVED, number_of
+from ._field_options import MISSING, FieldOptions
+from ._type_mapping import MESSAGE, Kind, Reader, Shape, unknown_name
 
 FOLDER = "declared/"
 """Where the names of described files begin, so that they are those of no ``.proto`` file."""
