@@ -26,13 +26,13 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from agentbus.demos.selfhealing.crew import MemberFailed
-from agentbus.demos.selfhealing.outcome import Outcome
-from agentbus.demos.selfhealing.performance import Stalled, perform
-from agentbus.demos.selfhealing.plan import Lie, Plan
-from agentbus.demos.selfhealing.screen import Silent
-from agentbus.demos.selfhealing.verdict import Verdict
-from agentbus.demos.shuttle.data import load
+from agentbus.demos.selfhealing._child_processes import MemberFailed
+from agentbus.demos.selfhealing._fault_outcomes import Outcome
+from agentbus.demos.selfhealing._plan import Lie, Plan
+from agentbus.demos.selfhealing._runner import Stalled, perform
+from agentbus.demos.selfhealing._screen import Silent
+from agentbus.demos.selfhealing._summary import Verdict
+from agentbus.demos.shuttle._telemetry import load
 from agentbus.observability.logs import configure
 
 from . import machine

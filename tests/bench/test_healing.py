@@ -7,11 +7,11 @@ from typing import Any
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing.answer import Comparison
-from agentbus.demos.selfhealing.outcome import Outcome
-from agentbus.demos.selfhealing.plan import FAULTS, Plan
-from agentbus.demos.selfhealing.timeline import Injection, Timeline
-from agentbus.demos.selfhealing.verdict import Verdict
+from agentbus.demos.selfhealing._expected_result import Comparison
+from agentbus.demos.selfhealing._fault_outcomes import Outcome
+from agentbus.demos.selfhealing._plan import FAULTS, Plan
+from agentbus.demos.selfhealing._summary import Verdict
+from agentbus.demos.selfhealing._timeline import Injection, Timeline
 from bench.healing import ARMS, Arm, Result, Spread, arguments
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from agentbus.demos.shuttle.forest import SEED, WINDOW, Forest, Ranges, masses
+from agentbus.demos.shuttle._half_space_trees import SEED, WINDOW, Forest, Ranges, masses
 
 
 def scores_of_one(records: NDArray[np.float64], seed: int = SEED) -> NDArray[np.float64]:

@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing.options import parse
-from agentbus.demos.selfhealing.plan import FAULTS, Plan
-from agentbus.demos.selfhealing.rules import Rules
+from agentbus.demos.selfhealing._healing_rules import Rules
+from agentbus.demos.selfhealing._options import parse
+from agentbus.demos.selfhealing._plan import FAULTS, Plan
 from agentbus.faults import FAILED
 from agentbus.healing import HealingConfig, Known, Trouble
 from agentbus.healing.knowledge import Knowledge

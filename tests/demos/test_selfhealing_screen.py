@@ -9,10 +9,10 @@ import numpy as np
 from rich.console import Console
 from rich.live import Live
 
-from agentbus.demos.selfhealing.plan import Plan
-from agentbus.demos.selfhealing.recorder import Recorder
-from agentbus.demos.selfhealing.screen import Picture
-from agentbus.demos.selfhealing.timeline import What
+from agentbus.demos.selfhealing._plan import Plan
+from agentbus.demos.selfhealing._recorder import Recorder
+from agentbus.demos.selfhealing._screen import Picture
+from agentbus.demos.selfhealing._timeline import What
 
 
 async def test_the_live_view_shows_agents_and_news_as_they_come(monkeypatch) -> None:

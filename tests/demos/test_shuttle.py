@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from agentbus import Node
-from agentbus.demos.shuttle.options import parse
+from agentbus.demos.shuttle._options import parse
+from agentbus.demos.shuttle._runner import Viewer
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Ledger, LedgerRequest
-from agentbus.demos.shuttle.watch import Viewer
 from tests.examples.programs import Done, finish, processes_with, run, start, until
 from tests.nats_server import NatsServer
 

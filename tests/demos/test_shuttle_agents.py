@@ -8,12 +8,12 @@ import numpy as np
 import pytest
 
 from agentbus import Node
-from agentbus.demos.shuttle.data import load
-from agentbus.demos.shuttle.desk import AlarmDesk
-from agentbus.demos.shuttle.detector import Detector
-from agentbus.demos.shuttle.feeder import Feeder
+from agentbus.demos.shuttle._alarm_agent import AlarmDesk
+from agentbus.demos.shuttle._detector import Detector
+from agentbus.demos.shuttle._feeder import Feeder
+from agentbus.demos.shuttle._runner import Viewer
+from agentbus.demos.shuttle._telemetry import load
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Ledger, LedgerRequest, Noted, Scores
-from agentbus.demos.shuttle.watch import Viewer
 from agentbus.testing import Simulation
 from tests.demos.shuttle_world import scores_of_one
 

@@ -7,11 +7,22 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from agentbus.demos.shuttle.data import load
-from agentbus.demos.shuttle.forest import HEIGHT, LEAVES, MOST, NODES, SIZE_LIMIT, TREES, WINDOW, Forest, Ranges, masses
-from agentbus.demos.shuttle.reference import Book, profile_of
+from agentbus.demos.shuttle._half_space_trees import (
+    HEIGHT,
+    LEAVES,
+    MOST,
+    NODES,
+    SIZE_LIMIT,
+    TREES,
+    WINDOW,
+    Forest,
+    Ranges,
+    masses,
+)
+from agentbus.demos.shuttle._reference_window import Book, profile_of
+from agentbus.demos.shuttle._summary import roc_auc
+from agentbus.demos.shuttle._telemetry import load
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Batch, Profile
-from agentbus.demos.shuttle.verdict import roc_auc
 from tests.demos.shuttle_world import scores_of_one
 
 

@@ -11,7 +11,7 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
 
 from agentbus.demos import NUMPY
-from agentbus.demos.shuttle.options import add_options, check
+from agentbus.demos.shuttle._options import add_options, check
 
 from .._error_output import UsageError
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from agentbus.demos.team.options import add_options, check
+from agentbus.demos.team._options import add_options, check
 
 from .._error_output import UsageError
 

@@ -25,17 +25,17 @@ except ImportError:
     sys.exit(2)
 
 from agentbus import AgentBusError
-from agentbus.demos.interruptible import interruptible
-from agentbus.demos.selfhealing.crew import MemberFailed
+from agentbus.demos._signals import interruptible
+from agentbus.demos.selfhealing._child_processes import MemberFailed
 from agentbus.observability._terminal import json_text
 from agentbus.observability.logs import configure
 
-from .options import parse
-from .page import page
-from .performance import Stalled, perform
-from .plan import Plan
-from .screen import Lines, Picture, Silent, show_result
-from .story import Story
+from ._html_report import page
+from ._options import parse
+from ._plan import Plan
+from ._run_history import Story
+from ._runner import Stalled, perform
+from ._screen import Lines, Picture, Silent, show_result
 
 FAILED = 1
 

@@ -25,19 +25,19 @@ except ImportError:
     sys.exit(2)
 
 from agentbus import AgentBusError
-from agentbus.demos.interruptible import interruptible
-from agentbus.demos.shuttle.data import BadData, load
+from agentbus.demos._signals import interruptible
+from agentbus.demos.shuttle._telemetry import BadData, load
 from agentbus.observability._terminal import json_text
 from agentbus.observability.logs import configure
 
-from .crew import MemberFailed
-from .drawing import Drawing
-from .options import parse
-from .performance import Stalled, perform
-from .plan import RUSH, Plan
-from .report import page
-from .screen import Lines, Picture, Silent, show_verdict
-from .verdict import Verdict
+from ._child_processes import MemberFailed
+from ._html_report import page
+from ._options import parse
+from ._plan import RUSH, Plan
+from ._plot import Drawing
+from ._runner import Stalled, perform
+from ._screen import Lines, Picture, Silent, show_verdict
+from ._summary import Verdict
 
 FAILED, USAGE = 1, 2
 

@@ -12,7 +12,7 @@ score. Read `forest` (how a record is scored), `reference` (how what is learned 
 
 By hand, in three shells that share one nats-server (an agent that joins later gets its share of the work)::
 
-    agentbus run agentbus.demos.shuttle.desk:AlarmDesk --realm shuttle
-    agentbus run agentbus.demos.shuttle.detector:Detector --realm shuttle --name detector-1
-    agentbus run agentbus.demos.shuttle.feeder:Feeder --realm shuttle
+    agentbus run agentbus.demos.shuttle._alarm_agent:AlarmDesk --realm shuttle
+    agentbus run agentbus.demos.shuttle._detector:Detector --realm shuttle --name detector-1
+    agentbus run agentbus.demos.shuttle._feeder:Feeder --realm shuttle
 """

@@ -26,17 +26,17 @@ except ImportError:
     sys.exit(2)
 
 from agentbus import AgentBusError
-from agentbus.demos.interruptible import interruptible
+from agentbus.demos._signals import interruptible
 from agentbus.observability._terminal import json_text
 from agentbus.observability.logs import configure
 
-from .crew import MemberFailed
-from .data import BadData, load
-from .options import parse
-from .screen import Lines, Picture, Silent, show_verdict
-from .verdict import Verdict
-from .watch import Plan, Stalled
-from .watch import run as watch
+from ._child_processes import MemberFailed
+from ._options import parse
+from ._runner import Plan, Stalled
+from ._runner import run as watch
+from ._screen import Lines, Picture, Silent, show_verdict
+from ._summary import Verdict
+from ._telemetry import BadData, load
 
 FAILED, USAGE = 1, 2
 GONE_S = 30.0

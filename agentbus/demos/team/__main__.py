@@ -18,7 +18,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.live import Live
 
-from .options import parse
+from ._options import parse
 
 FAILED = 1
 
@@ -31,15 +31,15 @@ def main() -> int:
 def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
     from agentbus import AgentBusError
-    from agentbus.demos.interruptible import interruptible
-    from agentbus.demos.selfhealing.crew import MemberFailed
+    from agentbus.demos._signals import interruptible
+    from agentbus.demos.selfhealing._child_processes import MemberFailed
     from agentbus.observability._terminal import json_text
     from agentbus.observability.logs import configure
 
-    from .performance import WORKERS, perform
-    from .person import Person
-    from .screen import Picture, Transcript, show_result
-    from .story import Story
+    from ._approval_prompt import Person
+    from ._run_history import Story
+    from ._runner import WORKERS, perform
+    from ._screen import Picture, Transcript, show_result
 
     configure("error")
     console = Console(width=None if sys.stdout.isatty() else 100)

@@ -11,10 +11,10 @@ import pytest
 from rich.console import Console
 from rich.live import Live
 
-from agentbus.demos.learn.page import page
-from agentbus.demos.learn.plan import Plan
-from agentbus.demos.learn.screen import Picture, sentence, show_result
-from agentbus.demos.learn.story import Absence, Story
+from agentbus.demos.learn._html_report import page
+from agentbus.demos.learn._plan import Plan
+from agentbus.demos.learn._run_history import Absence, Story
+from agentbus.demos.learn._screen import Picture, sentence, show_result
 
 
 def tell(story: Story, name: str, number: int, accuracy: float, now_s: float, **left_out: str) -> None:

@@ -11,11 +11,11 @@ from rich.console import Console
 from agentbus import Context, DeadlineExceeded
 from agentbus.bidding._job_results import Deal, Winner
 from agentbus.conversations import Part
-from agentbus.demos.team.agents import REPORT, Subtask
-from agentbus.demos.team.person import Person
-from agentbus.demos.team.screen import Picture, Transcript, show_result
-from agentbus.demos.team.script import LUNCH, script
-from agentbus.demos.team.story import Story
+from agentbus.demos.team._agents import REPORT, Subtask
+from agentbus.demos.team._approval_prompt import Person
+from agentbus.demos.team._model_script import LUNCH, script
+from agentbus.demos.team._run_history import Story
+from agentbus.demos.team._screen import Picture, Transcript, show_result
 
 NAMES = ("anna", "bert", "carla")
 

@@ -1,0 +1,127 @@
+"""A run from beginning to end: a broker, the learners' processes, those that leave, and what one learns without."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, Protocol
+
+from agentbus.demos.selfhealing._child_processes import Crew
+from agentbus.testing import Cluster
+
+from ._digits import Images, accuracy, load, parts, start, train
+from ._plan import REALM, Plan
+from ._run_history import Story
+
+STALLED_S = 90.0
+"""Seconds without a word from any learner after which a run has failed."""
+
+
+class Stalled(RuntimeError):
+    """No learner goes on. Says how their logs end."""
+
+
+class Screen(Protocol):
+    """What shows a run."""
+
+    def show(self, story: Story) -> None:
+        """Shows it: something has happened."""
+        ...
+
+
+async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
+    """Runs a plan.
+
+    Args:
+        plan: the plan.
+        folder: an empty one, for logs and keys.
+        screen: told of all that happens.
+
+    Raises:
+        ServerFailed: the broker is not up.
+        MemberFailed: a learner's process does not stay up.
+        Stalled: the learners do not go on.
+    """
+    training, tests = load()
+    owned = dict(zip(plan.names, parts(training, plan.agents, iid=False, seed=plan.seed), strict=True))
+    story = Story(plan, {name: sorted({int(digit) for digit in images.y}) for name, images in owned.items()})
+    screen.show(story)
+    news = asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    def hear(name: str, facts: Mapping[str, Any]) -> None:
+        if story.hear(name, facts, loop.time()):
+            screen.show(story)
+            news.set()
+
+    async with (
+        _broker(plan, folder) as words,
+        Crew(lambda name: _command(plan, name, words), folder, hear, restart_s=plan.away_s) as crew,
+    ):
+        work = asyncio.create_task(_work(story, crew, news), name="work")
+        without = asyncio.create_task(_without(story, owned, training, tests), name="without the others")
+        try:
+            await asyncio.wait([work, crew.failed], return_when=asyncio.FIRST_COMPLETED)
+            if crew.failed.done():
+                crew.failed.result()
+            await work
+            await without
+        finally:
+            story.closed = True
+            work.cancel()
+            without.cancel()
+    return story
+
+
+async def _work(story: Story, crew: Crew, news: asyncio.Event) -> None:
+    plan, waiting = story.plan, set(story.plan.leavers)
+    for name in plan.names:
+        crew.start(name)
+    while not story.finished:
+        if story.number >= plan.leave_at:
+            while waiting:
+                crew.kill(waiting.pop())
+        news.clear()
+        try:
+            async with asyncio.timeout(STALLED_S):
+                await news.wait()
+        except TimeoutError:
+            tails = "\n".join(f"{name}: {crew.tail(name)}" for name in plan.names)
+            raise Stalled(f"no learner went on for {STALLED_S:g} s. The logs end:\n{tails}") from None
+
+
+async def _without(story: Story, owned: Mapping[str, Images], training: Images, tests: Images) -> None:
+    """What each learner reaches alone, and a plain loop with all images, in as many rounds."""
+
+    def learn(images: Images) -> float:
+        return accuracy(train(start(), images, epochs=story.plan.rounds)[0], tests)
+
+    for name, images in owned.items():
+        story.alone[name] = await asyncio.to_thread(learn, images)
+    story.together = await asyncio.to_thread(learn, training)
+
+
+@asynccontextmanager
+async def _broker(plan: Plan, folder: Path) -> AsyncGenerator[Callable[[str], Sequence[str]]]:
+    """A broker, for as long as the context is open; gives the arguments that tell a learner how to reach it."""
+    if plan.secure:
+        from agentbus.demos._temporary_realm import secured  # which needs the extra
+        from agentbus.security.realm.permissions import Layout
+
+        async with secured(folder, Layout(realm=REALM)) as keys:
+            files = {name: str(keys.identity(name, ("membership", name))) for name in plan.names}
+            yield lambda name: ("--identity", files[name])
+    else:
+        (folder / "broker").mkdir()
+        async with Cluster(1, folder=folder / "broker") as cluster:
+            yield lambda _: ("--url", cluster.url, "--realm", REALM)
+
+
+def _command(plan: Plan, name: str, words: Callable[[str], Sequence[str]]) -> Sequence[str]:
+    command = [sys.executable, "-m", "agentbus.demos.learn._worker", name, "--part", str(plan.names.index(name))]
+    for option in ("agents", "rounds", "pace", "seed"):
+        command += [f"--{option}", str(getattr(plan, option))]
+    return [*command, *words(name)]

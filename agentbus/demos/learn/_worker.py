@@ -1,0 +1,98 @@
+"""One learner in a process of its own: ``python -m agentbus.demos.learn._worker NAME ...``, started by `performance`.
+
+But for `Parent` and the pace, this is what a program on each of your machines looks like.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import time
+
+from agentbus import Node
+from agentbus.demos.selfhealing._parent_pipe import Parent
+from agentbus.learning import Gossip, Learner, Plan, Update, Weights
+from agentbus.membership import Membership, local
+from agentbus.observability.logs import configure
+
+from ._digits import Images, accuracy, load, parts, start, train
+
+
+class Reader(Learner):
+    """Learns to read digits from its own images.
+
+    Args:
+        images: these.
+        pace: rounds a second at most, for those who watch: the training takes a few milliseconds.
+    """
+
+    federation = "digits"
+
+    def __init__(self, images: Images, pace: float) -> None:
+        self._images = images
+        self._round_s = 1.0 / pace
+
+    def fit(self, weights: Weights, plan: Plan) -> Update:
+        """See each image once."""
+        over_s = time.monotonic() + self._round_s
+        new, loss = train(weights, self._images, seed=plan.number)
+        time.sleep(max(0.0, over_s - time.monotonic()))
+        return Update(new, samples=len(self._images.y), metrics={"loss": loss})
+
+
+async def host(arguments: argparse.Namespace, parent: Parent) -> None:
+    """Learns, and tells of each round; then stays until SIGTERM, or until the demo is gone."""
+    training, tests = load()
+    part: int = arguments.part
+    images = parts(training, arguments.agents, iid=False, seed=arguments.seed)[part]
+    reader = Reader(images, arguments.pace)
+    gossip = Gossip(reader, start(), rounds=arguments.rounds, enough=arguments.agents)
+
+    async def report() -> None:
+        async for done in gossip.progress():
+            parent.tell(
+                "round",
+                number=done.number,
+                loss=done.metrics.get("loss"),
+                accuracy=accuracy(gossip.weights, tests),
+                counted=done.counted,
+                left_out=dict(done.left_out),
+            )
+        parent.tell("finished", accuracy=accuracy(gossip.weights, tests))
+
+    async with node_of(arguments, gossip) as node, asyncio.TaskGroup() as tasks:
+        told = [tasks.create_task(parent.listen(lambda _: None)), tasks.create_task(report())]
+        await node.run()
+        for task in told:
+            task.cancel()
+
+
+def node_of(arguments: argparse.Namespace, gossip: Gossip) -> Node:
+    """The node: of an identity, or of a name."""
+    agents = {"membership": Membership(local()), arguments.name: gossip}
+    if arguments.identity:
+        from agentbus.security import Identity  # which needs the extra
+
+        return Node(identity=Identity.load(arguments.identity), agents=agents)
+    return Node(arguments.url, realm=arguments.realm, name=arguments.name, agents=agents)
+
+
+def main() -> None:
+    """Runs the learner that the arguments say."""
+    parser = argparse.ArgumentParser(prog="python -m agentbus.demos.learn._worker", description=__doc__)
+    parser.add_argument("name")
+    parser.add_argument("--part", type=int, required=True, help="which of the parts of the images it has, from 0")
+    parser.add_argument("--agents", type=int, required=True, help="how many parts there are")
+    parser.add_argument("--rounds", type=int, required=True)
+    parser.add_argument("--pace", type=float, required=True)
+    parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--url")
+    parser.add_argument("--realm", default="default")
+    parser.add_argument("--identity", help="the file of an identity, in place of the two above")
+    arguments = parser.parse_args()
+    configure("info", json=True)
+    asyncio.run(host(arguments, Parent(arguments.name)))
+
+
+if __name__ == "__main__":
+    main()

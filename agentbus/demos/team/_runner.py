@@ -1,0 +1,109 @@
+"""A run from beginning to end: a broker, a model server, the workers' processes, and the planner."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from agentbus import Node
+from agentbus.conversations import Ask, Model, Part
+from agentbus.conversations.models._scripted_server import ScriptedServer
+from agentbus.demos.selfhealing._child_processes import Crew
+from agentbus.membership import Membership, local
+from agentbus.testing import Cluster
+
+from ._agents import Planner, Station
+from ._model_script import TASK, script
+from ._run_history import Story
+
+REALM = "team"
+WORKERS = {"anna": ("research", 3), "bert": ("write", 2), "carla": ("order", 2)}
+"""What each does for less, and for how many cents."""
+CUTS = {"anna": 24, "bert": 0}
+"""After how many parts of an answer the first process of a worker is killed."""
+
+
+async def perform(story: Story, approver: str, folder: Path, *, model: str, pace: float) -> None:
+    """Runs the demo.
+
+    Args:
+        story: told of all that happens.
+        approver: the public key of the person who approves what the workers spend.
+        folder: an empty one, for logs and the broker.
+        model: the name of the model, on a real server.
+        pace: words a second, on the scripted one.
+
+    Raises:
+        AgentBusError: the broker is not up, or the planner has failed.
+        MemberFailed: a worker's process does not stay up.
+    """
+    ready = asyncio.Event()
+    cuts = dict(CUTS)
+
+    def hear(name: str, facts: Mapping[str, Any]) -> None:
+        story.hear(name, facts)
+        if all(member.state == "ready" for member in story.members.values()):
+            ready.set()
+
+    async with _model_server(pace) as url, _broker(folder) as broker:
+
+        def command(name: str) -> Sequence[str]:
+            skill, cents = WORKERS[name]
+            words = [sys.executable, "-m", "agentbus.demos.team._worker", name, "--skill", skill, "--cents", str(cents)]
+            words += ["--approver", approver, "--model", model, "--url", broker, "--realm", REALM]
+            words += ["--model-url", url] if url else []
+            return [*words, "--cut-after", str(cuts.pop(name))] if name in cuts else words
+
+        agents = {
+            "membership": Membership(local()),
+            "planner": Planner(Model(model, url=url), story),
+            "station": Station(),
+        }
+        async with (
+            Crew(command, folder, hear, restart_s=0.1) as crew,
+            Node(broker, realm=REALM, name="office", agents=agents) as node,
+        ):
+            story.tell(f"{len(WORKERS)} workers start")
+            for name in WORKERS:
+                crew.start(name)
+            work = asyncio.create_task(_work(story, node, ready), name="work")
+            try:
+                await asyncio.wait([work, crew.failed], return_when=asyncio.FIRST_COMPLETED)
+                if crew.failed.done():
+                    crew.failed.result()
+                await work
+            finally:
+                story.closed = True
+                work.cancel()
+
+
+async def _work(story: Story, node: Node, ready: asyncio.Event) -> None:
+    """Gives the planner its task when all workers are there."""
+    await asyncio.to_thread(import_module, "openai")  # takes a second, while the workers start
+    await ready.wait()
+    async with node.stream(Ask(text=TASK), Part, to="planner") as answer:
+        async for part in answer:
+            story.planner_says(part)
+
+
+@asynccontextmanager
+async def _model_server(pace: float) -> AsyncGenerator[str | None]:
+    """The URL of the scripted server; None if the environment names a real one."""
+    if os.environ.get("OPENAI_BASE_URL"):
+        yield None
+    else:
+        async with ScriptedServer(script, pause_s=1 / pace, strict=True) as server:
+            yield server.url
+
+
+@asynccontextmanager
+async def _broker(folder: Path) -> AsyncGenerator[str]:
+    (folder / "broker").mkdir()
+    async with Cluster(1, folder=folder / "broker") as cluster:
+        yield cluster.url

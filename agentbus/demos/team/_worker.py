@@ -1,0 +1,80 @@
+"""One worker in a process of its own: ``python -m agentbus.demos.team._worker NAME ...``, started by `performance`.
+
+But for `Parent` and the power cut, this is what a program on each of your machines looks like.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import signal
+from collections.abc import AsyncGenerator
+from typing import Any
+
+from agentbus import Node
+from agentbus.conversations import Model, Part, Session
+from agentbus.demos.selfhealing._parent_pipe import Parent
+from agentbus.membership import Membership, local
+from agentbus.observability.logs import configure
+from agentbus.security.approvals import Approvals
+
+from ._agents import Worker
+from ._approval_prompt import desk_of
+
+
+class PowerCut(Model):
+    """A model whose process is killed after some parts of its answers.
+
+    Attributes:
+        left: how many; below 0: it is not killed.
+    """
+
+    left = -1
+
+    async def talk(self, session: Session, text: str, **options: Any) -> AsyncGenerator[Part, None]:
+        """See `Model.talk`."""
+        async for part in super().talk(session, text, **options):
+            if self.left == 0:
+                os.kill(os.getpid(), signal.SIGKILL)
+            self.left -= 1
+            yield part
+
+
+async def host(arguments: argparse.Namespace, parent: Parent) -> None:
+    """Works until SIGTERM, or until the demo is gone."""
+    model = PowerCut(arguments.model, url=arguments.model_url)
+    model.left = arguments.cut_after
+    agents = {
+        "membership": Membership(local()),
+        arguments.name: Worker(model, arguments.skill, arguments.cents),
+        desk_of(arguments.name): Approvals([arguments.approver]),
+    }
+    async with Node(arguments.url, realm=arguments.realm, name=arguments.name, agents=agents) as node:
+        parent.tell("ready")
+        listening = asyncio.create_task(parent.listen(lambda _: None))
+        await node.run()
+        listening.cancel()
+
+
+def main() -> None:
+    """Runs the worker that the arguments say."""
+    parser = argparse.ArgumentParser(prog="python -m agentbus.demos.team._worker", description=__doc__)
+    parser.add_argument("name")
+    parser.add_argument("--skill", required=True, help="the kind of subtasks that it does for less")
+    parser.add_argument("--cents", type=int, required=True, help="its price for those")
+    parser.add_argument("--approver", required=True, help="the public key of the person who approves")
+    parser.add_argument("--model", required=True, help="the model's name")
+    parser.add_argument("--model-url", help="its server; by default OPENAI_BASE_URL")
+    parser.add_argument("--url", required=True)
+    parser.add_argument("--realm", required=True)
+    parser.add_argument(
+        "--cut-after", type=int, default=-1, metavar="N", help="kill the process after N parts of answers"
+    )
+    arguments = parser.parse_args()
+    configure("error", json=True)
+    asyncio.run(host(arguments, Parent(arguments.name)))
+
+
+if __name__ == "__main__":
+    main()
