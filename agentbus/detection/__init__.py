@@ -7,10 +7,10 @@ The detectors for streams of data are in `detectors`.
 
 from __future__ import annotations
 
-from .config import DetectionConfig, quorum_of
-from .reproducing import Reproducer
-from .scores import Scored, Thresholds
-from .service import Detection
+from ._accusation_checks import Reproducer
+from ._config import DetectionConfig, quorum_of
+from ._service import Detection
+from ._shared_scores import Scored, Thresholds
 from .verdicts import Case, Finding, Quorum, Verdict, VerdictConfig
 from .watch import Gauges, Measured, Watch, WatchConfig
 

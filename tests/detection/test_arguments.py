@@ -9,8 +9,8 @@ import pytest
 from agentbus import Node
 from agentbus.detection import Detection, DetectionConfig
 from agentbus.detection.detectors import BadRecord, make
-from agentbus.detection.verdicts.config import VerdictConfig
-from agentbus.detection.watch.config import WatchConfig
+from agentbus.detection.verdicts._config import VerdictConfig
+from agentbus.detection.watch._config import WatchConfig
 from agentbus.errors import ConfigurationError
 
 np: Any = pytest.importorskip("numpy")

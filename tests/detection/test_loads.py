@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from agentbus import Agent, Context, Node, Peer, PeerId, on
 from agentbus.detection import Detection, Watch, WatchConfig
-from agentbus.detection.codec import LoadReport, from_report, to_report
+from agentbus.detection._codec import LoadReport, from_report, to_report
 from agentbus.detection.verdicts import Finding, Witness
 from agentbus.detection.watch import Load, Suspicion
-from agentbus.detection.watch.loads import NAMED, Loads
-from agentbus.detection.watch.rates import measured
+from agentbus.detection.watch._load_reports import NAMED, Loads
+from agentbus.detection.watch._rates import measured
 from agentbus.faults import OVERLOADED
 from agentbus.observability.statistics import AgentStatistics, Counters
 from agentbus.testing import Simulation

@@ -25,7 +25,7 @@ from agentbus.detection.verdicts import (
     Vote,
     Witness,
 )
-from agentbus.detection.verdicts.model import Effect
+from agentbus.detection.verdicts._model import Effect
 from agentbus.errors import ConfigurationError
 from agentbus.faults import FALSE_ACCUSER
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from agentbus import Agent, Context, Node, PeerId, on
 from agentbus.detection import Detection, quorum_of
-from agentbus.detection.codec import to_vote
+from agentbus.detection._codec import to_vote
 from agentbus.detection.verdicts import Case, Finding, Vote, Witness
 from agentbus.healing import Healer
 from agentbus.healing.codec import StandingTold, to_belief

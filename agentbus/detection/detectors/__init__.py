@@ -9,14 +9,14 @@
 
 from __future__ import annotations
 
-from .catalog import DETECTORS, make
-from .entropy import RelativeEntropy
-from .ewma import ZScore
-from .model import BadRecord, Detector, ExtraMissing, SnapshotInvalid, UnknownDetector, Value
-from .ranges import DayOutOfRange, MeanOutOfRange, OutOfRange
-from .river_models import RiverModel
-from .together import EachValue, Together, best, default
-from .trees import HalfSpaceTrees
+from ._catalog import DETECTORS, make
+from ._ensembles import EachValue, Together, best, default
+from ._ewma import ZScore
+from ._half_space_trees import HalfSpaceTrees
+from ._model import BadRecord, Detector, ExtraMissing, SnapshotInvalid, UnknownDetector, Value
+from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
+from ._relative_entropy import RelativeEntropy
+from ._river_models import RiverModel
 
 __all__ = [
     "DETECTORS",

@@ -6,9 +6,9 @@ decided by the rest of the file, by an option, or not at all.
 
 from __future__ import annotations
 
-from .cells import NOTHING, SHOWN, BadInput, Numbers, cleaned
-from .reading import SEPARATORS, Row, Table, encoding_of, marked_encoding
-from .times import ORDERS, UNITS, Times
+from ._number_cells import NOTHING, SHOWN, BadInput, Numbers, cleaned
+from ._table_reader import SEPARATORS, Row, Table, encoding_of, marked_encoding
+from ._time_cells import ORDERS, UNITS, Times
 
 __all__ = [
     "NOTHING",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from .cells import BadInput
+from ._number_cells import BadInput
 
 START_BYTES = 4096
 """The number of first bytes that are searched."""

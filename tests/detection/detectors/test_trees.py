@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from agentbus.detection.detectors import BadRecord, ExtraMissing, HalfSpaceTrees, RiverModel, SnapshotInvalid, make
-from agentbus.detection.detectors.trees import grow
+from agentbus.detection.detectors._half_space_trees import grow
 
 
 def stream(records: int, features: int, seed: int = 0) -> list[tuple[float, ...]]:

@@ -18,23 +18,10 @@ from math import inf
 
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
-from ..living import Living
-from .config import VerdictConfig
-from .docket import Docket, Track
-from .model import (
-    Accuse,
-    Case,
-    Convict,
-    Effect,
-    Event,
-    Finding,
-    Found,
-    Publish,
-    Reproduce,
-    Verdict,
-    Vote,
-    Witness,
-)
+from .._live_agents import Living
+from ._case_registry import Docket, Track
+from ._config import VerdictConfig
+from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Vote, Witness
 
 
 class Quorum:

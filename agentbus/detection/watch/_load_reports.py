@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 
 from ...observability.statistics import AgentStatistics
-from .model import Load
-from .rates import Rates
+from ._model import Load
+from ._rates import Rates
 
 NAMED = 16
 """Agents at rest that a report names, of each group: enough to compare others with, also for a node whose release

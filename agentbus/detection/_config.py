@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from .._validation import settle_numbers
 from ..errors import ConfigurationError
-from .verdicts.config import VerdictConfig
-from .watch.config import WatchConfig
+from .verdicts._config import VerdictConfig
+from .watch._config import WatchConfig
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

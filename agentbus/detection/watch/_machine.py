@@ -19,12 +19,12 @@ from math import inf
 
 from ...faults import OVERLOADED, SILENT
 from ...peers import PeerId, PeerView
-from ..living import Living
-from ..verdicts.model import Finding, Witness
-from .config import WatchConfig
-from .history import LARGE, Fleet, History
-from .model import QUEUE, SILENCE, Measured, Suspicion
-from .resting import Resting
+from .._live_agents import Living
+from ..verdicts._model import Finding, Witness
+from ._config import WatchConfig
+from ._idle_agents import Resting
+from ._metric_history import LARGE, Fleet, History
+from ._model import QUEUE, SILENCE, Measured, Suspicion
 
 Key = tuple[PeerId, str]
 

@@ -8,8 +8,8 @@ from ..faults import Fault
 from ..peers import PeerId
 from ..wire.v1 import detection_pb2 as wire
 from ..wire.v1.detection_pb2 import LoadReport, Probe, ProbeEcho, Scores
-from .verdicts.model import Case, Finding, Verdict, Vote, Witness
-from .watch.model import Load
+from .verdicts._model import Case, Finding, Verdict, Vote, Witness
+from .watch._model import Load
 
 __all__ = [
     "LoadReport",

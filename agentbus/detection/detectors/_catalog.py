@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from .entropy import RelativeEntropy
-from .ewma import ZScore
-from .model import Detector, UnknownDetector
-from .ranges import DayOutOfRange, MeanOutOfRange, OutOfRange
-from .river_models import gaussian
-from .together import EachValue, best, default
-from .trees import HalfSpaceTrees
+from ._ensembles import EachValue, best, default
+from ._ewma import ZScore
+from ._half_space_trees import HalfSpaceTrees
+from ._model import Detector, UnknownDetector
+from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
+from ._relative_entropy import RelativeEntropy
+from ._river_models import gaussian
 
 DETECTORS: Mapping[str, Callable[[], Detector]] = MappingProxyType(
     {

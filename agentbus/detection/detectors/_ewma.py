@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .single import WARM, Single
+from ._univariate_base import WARM, Single
 
 WEIGHT = 0.01
 HALF = 14.0

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from math import inf
 
 from ...peers import PeerId
-from .config import VerdictConfig
-from .model import Case, Finding, Vote, Witness
+from ._config import VerdictConfig
+from ._model import Case, Finding, Vote, Witness
 
 MAX_FLOORS = 4096
 """Voters whose last vote in an ended case is remembered."""

@@ -13,7 +13,7 @@ import math
 from collections.abc import Sequence
 from math import isnan
 
-from .single import WARM, Single
+from ._univariate_base import WARM, Single
 
 TOLERANCE = 0.05
 SPAN = 24

@@ -11,8 +11,8 @@ from structlog.typing import FilteringBoundLogger
 
 from ..agents._agent import Agent, present
 from ..peers import PeerId
-from .config import DetectionConfig
-from .verdicts.model import Case, Finding, Reproduce
+from ._config import DetectionConfig
+from .verdicts._model import Case, Finding, Reproduce
 
 
 class Said(Protocol):

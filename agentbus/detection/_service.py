@@ -16,16 +16,16 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
 from ..peers import Electorate, Peer, PeerId
-from .codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote, to_fault, to_vote
-from .config import DetectionConfig
-from .living import Living
-from .observer import Observer
-from .reproducing import Reproducer, Reproductions
-from .scores import Scored, SharedScores, Thresholds
-from .verdicts.machine import Quorum
-from .verdicts.model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Witness
-from .watch.machine import Watch
-from .watch.model import Gauges
+from ._accusation_checks import Reproducer, Reproductions
+from ._codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote, to_fault, to_vote
+from ._config import DetectionConfig
+from ._live_agents import Living
+from ._observer import Observer
+from ._shared_scores import Scored, SharedScores, Thresholds
+from .verdicts._machine import Quorum
+from .verdicts._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Witness
+from .watch._machine import Watch
+from .watch._model import Gauges
 
 TICK_S = 0.05
 """Seconds between two looks for due repetitions of votes, probes and reports. Verdicts never wait for it."""

@@ -8,8 +8,8 @@ from hashlib import blake2s
 from ...faults import ERRING, OVERLOADED, SLOW
 from ...observability.statistics import AgentStatistics, NodeStatistics
 from ...peers import PeerId
-from .config import WatchConfig
-from .model import ERRORS, LATENCY, QUEUE, Load, Measured
+from ._config import WatchConfig
+from ._model import ERRORS, LATENCY, QUEUE, Load, Measured
 
 
 class Rates:

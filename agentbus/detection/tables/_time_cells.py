@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from .cells import SHOWN, cleaned
+from ._number_cells import SHOWN, cleaned
 
 ORDERS = ("day-first", "month-first")
 UNITS = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}

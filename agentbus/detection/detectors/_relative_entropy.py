@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from .single import Single
+from ._univariate_base import Single
 
 BINS = 5
 WINDOW = 52

@@ -8,8 +8,8 @@ from copy import deepcopy
 from math import isnan
 from typing import ClassVar
 
-from .codec import Reader, Writer
-from .model import SnapshotInvalid, Value, number
+from ._codec import Reader, Writer
+from ._model import SnapshotInvalid, Value, number
 
 HUGE = 1e150
 """Numbers are cut to this size, infinity too: their squares are finite."""

@@ -8,12 +8,12 @@ from math import inf
 from ..agents._context import Context
 from ..faults import SLOW
 from ..peers import PeerId
-from .codec import LoadReport, Probe, ProbeEcho, from_report, to_report
-from .verdicts.model import Finding, Witness
-from .watch.loads import Loads
-from .watch.machine import Watch
-from .watch.model import LAG, REPLY, Gauges, Measured, Suspicion
-from .watch.rates import measured
+from ._codec import LoadReport, Probe, ProbeEcho, from_report, to_report
+from .verdicts._model import Finding, Witness
+from .watch._load_reports import Loads
+from .watch._machine import Watch
+from .watch._model import LAG, REPLY, Gauges, Measured, Suspicion
+from .watch._rates import measured
 
 NODES = "nodes"
 """The group of measurements of whole nodes."""

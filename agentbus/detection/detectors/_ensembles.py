@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 
-from .codec import Reader, Writer
-from .ewma import ZScore
-from .model import BadRecord, Detector, SnapshotInvalid, Value, record_of
-from .ranges import DayOutOfRange, MeanOutOfRange, OutOfRange
-from .single import Single
+from ._codec import Reader, Writer
+from ._ewma import ZScore
+from ._model import BadRecord, Detector, SnapshotInvalid, Value, record_of
+from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
+from ._univariate_base import Single
 
 QUIET = 200
 """Records."""

@@ -16,8 +16,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from .codec import Reader, Writer
-from .model import BadRecord, SnapshotInvalid, Value, record_of
+from ._codec import Reader, Writer
+from ._model import BadRecord, SnapshotInvalid, Value, record_of
 
 PADDING = 0.15
 """A cut keeps this share of its node's range away from the ends: river's."""

@@ -14,7 +14,7 @@ from array import array
 from collections.abc import Sequence
 from typing import TypeVar
 
-from .model import SnapshotInvalid
+from ._model import SnapshotInvalid
 
 MAGIC = b"ABDS"
 _REMEDY = "restore an earlier snapshot, or begin anew and give it the records from the start"

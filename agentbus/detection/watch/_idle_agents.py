@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 
-from .config import WatchConfig
+from ._config import WatchConfig
 
 
 class Reported(NamedTuple):

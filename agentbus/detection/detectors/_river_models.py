@@ -15,8 +15,8 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from .codec import Reader, Writer
-from .model import ExtraMissing, SnapshotInvalid, Value, number, record_of
+from ._codec import Reader, Writer
+from ._model import ExtraMissing, SnapshotInvalid, Value, number, record_of
 
 
 class AnomalyModel(Protocol):

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from statistics import median
 
-from .config import WatchConfig
-from .model import Measured
+from ._config import WatchConfig
+from ._model import Measured
 
 NORMAL = 1.4826
 """Standard deviations of a normal distribution in its median absolute deviation."""
