@@ -8,12 +8,12 @@
 
 from __future__ import annotations
 
-from .config import HealingConfig
-from .effector import Effector
-from .knowledge import Known
-from .model import Action, Probation, Quarantine, Rehost, Rejoin, Restart, Shed, Trouble
-from .policy import Policy, on_fault
-from .service import Healer
+from ._config import HealingConfig
+from ._effector import Effector
+from ._fault_knowledge import Known
+from ._model import Action, Probation, Quarantine, Rehost, Rejoin, Restart, Shed, Trouble
+from ._policy import Policy, on_fault
+from ._service import Healer
 
 __all__ = [
     "Action",

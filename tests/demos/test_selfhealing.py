@@ -14,8 +14,8 @@ from agentbus.demos.selfhealing._options import parse
 from agentbus.demos.selfhealing._plan import FAULTS, Plan
 from agentbus.faults import FAILED
 from agentbus.healing import HealingConfig, Known, Trouble
-from agentbus.healing.knowledge import Knowledge
-from agentbus.healing.model import Life
+from agentbus.healing._fault_knowledge import Knowledge
+from agentbus.healing._model import Life
 from tests.examples.programs import finish, processes_with, run, start, until
 
 DEMO = "agentbus.demos.selfhealing"

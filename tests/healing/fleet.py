@@ -8,7 +8,7 @@ from typing import Any
 from agentbus import Agent, Context, Node, Peer, PeerId, on
 from agentbus.faults import Fault
 from agentbus.healing import Healer, HealingConfig
-from agentbus.healing.codec import HealingAction
+from agentbus.healing._codec import HealingAction
 from agentbus.peers import Standing
 from agentbus.testing import Simulation
 

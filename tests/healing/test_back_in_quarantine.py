@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from agentbus.faults import LYING, SLOW
 from agentbus.healing import HealingConfig
-from agentbus.healing.machine import HealingMachine
-from agentbus.healing.model import Arrived, Belief, Effect, Gone, Perform, Restart, Tick, Told
+from agentbus.healing._machine import HealingMachine
+from agentbus.healing._model import Arrived, Belief, Effect, Gone, Perform, Restart, Tick, Told
 from agentbus.peers import Standing
 
 from .test_machine import NODES, machine, trouble

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.faults import Fault
-from agentbus.healing.codec import AgentStanding, HealingAction, from_belief, from_fault, to_action, to_belief
-from agentbus.healing.journal import WAITING, Journal
-from agentbus.healing.model import Belief, Life, Record, Trouble
+from agentbus.healing._codec import AgentStanding, HealingAction, from_belief, from_fault, to_action, to_belief
+from agentbus.healing._log_buffer import WAITING, Journal
+from agentbus.healing._model import Belief, Life, Record, Trouble
 from agentbus.peers import Standing
 
 lives = st.builds(Life, st.text(max_size=9), st.text(max_size=9), st.integers(0, 2**63))

@@ -11,10 +11,9 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from agentbus.faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
 from agentbus.healing import HealingConfig, Policy
-from agentbus.healing.knowledge import Knowledge
-from agentbus.healing.limits import Limits
-from agentbus.healing.machine import REQUESTED, HealingMachine
-from agentbus.healing.model import (
+from agentbus.healing._fault_knowledge import Knowledge
+from agentbus.healing._machine import REQUESTED, HealingMachine
+from agentbus.healing._model import (
     Announced,
     Arrived,
     Belief,
@@ -32,7 +31,8 @@ from agentbus.healing.model import (
     Told,
     Trouble,
 )
-from agentbus.healing.placement import least_loaded, rendezvous
+from agentbus.healing._placement import least_loaded, rendezvous
+from agentbus.healing._rate_limits import Limits
 from agentbus.peers import PeerId, Standing
 
 KINDS = (ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW, "unheard-of")

@@ -22,10 +22,10 @@ from agentbus.healing import (
     Trouble,
     on_fault,
 )
-from agentbus.healing.knowledge import Knowledge
-from agentbus.healing.machine import HealingMachine
-from agentbus.healing.model import Arrived, Life, Log, Perform
-from agentbus.healing.policy import ANY
+from agentbus.healing._fault_knowledge import Knowledge
+from agentbus.healing._machine import HealingMachine
+from agentbus.healing._model import Arrived, Life, Log, Perform
+from agentbus.healing._policy import ANY
 from agentbus.peers import PeerId, Standing
 
 

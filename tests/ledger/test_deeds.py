@@ -15,7 +15,7 @@ from agentbus import Agent, Context, Node, Refused, on
 from agentbus.cli._main import main
 from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer
-from agentbus.healing.codec import HealingAction
+from agentbus.healing._codec import HealingAction
 from agentbus.ledger import InBucket, Kind, Ledger, verify
 from agentbus.ledger.copying import places
 from agentbus.ledger.disk import Disk

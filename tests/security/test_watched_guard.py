@@ -7,8 +7,8 @@ from agentbus.detection import Detection, quorum_of
 from agentbus.detection._codec import to_vote
 from agentbus.detection.verdicts import Case, Finding, Vote, Witness
 from agentbus.healing import Healer
-from agentbus.healing.codec import StandingTold, to_belief
-from agentbus.healing.model import Belief, Life
+from agentbus.healing._codec import StandingTold, to_belief
+from agentbus.healing._model import Belief, Life
 from agentbus.limits import Rate
 from agentbus.messaging._serialization import SEALED
 from agentbus.peers import Peer, Standing

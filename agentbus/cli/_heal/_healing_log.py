@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from agentbus import faults
 from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
-from agentbus.healing.codec import HealingAction, PlanReply, PlanRequest
+from agentbus.healing._codec import HealingAction, PlanReply, PlanRequest
 from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.messaging._inbound_message import foreign_error
 from agentbus.messaging._serialization import PLAIN, SEALED, decode_frame, full_name

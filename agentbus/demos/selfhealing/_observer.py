@@ -12,7 +12,7 @@ from agentbus.faults import (
     Fault,
     PeerEvent,
 )
-from agentbus.healing.codec import HealingAction
+from agentbus.healing._codec import HealingAction
 
 from ._recorder import Recorder
 from ._timeline import What

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from agentbus.healing import Healer
-from agentbus.healing.codec import HealingAction
+from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame, full_name
 from tests.cli.commands import agentbus

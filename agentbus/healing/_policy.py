@@ -13,8 +13,8 @@ from typing import Any, ClassVar, TypeVar, cast
 
 from ..errors import DefinitionError
 from ..faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
-from .knowledge import Known
-from .model import Action, Probation, Quarantine, Rehost, Restart, Shed, Trouble
+from ._fault_knowledge import Known
+from ._model import Action, Probation, Quarantine, Rehost, Restart, Shed, Trouble
 
 _MARK = "__agentbus_on_fault__"
 ANY = "*"

@@ -19,7 +19,7 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, PayloadTooLarge
 from ..faults import Fault, PeerEvent
 from ..peers import Electorate, PeerId, Standing
-from .codec import (
+from ._codec import (
     HealingAction,
     PlanReply,
     PlanRequest,
@@ -35,13 +35,12 @@ from .codec import (
     to_rehost,
     to_restart,
 )
-from .config import HealingConfig
-from .effector import Effector, OnRehost, OnRestart
-from .hosting import Hosting
-from .journal import Journal
-from .knowledge import Knowledge
-from .machine import REQUESTED, HealingMachine
-from .model import (
+from ._config import HealingConfig
+from ._effector import Effector, OnRehost, OnRestart
+from ._fault_knowledge import Knowledge
+from ._log_buffer import Journal
+from ._machine import REQUESTED, HealingMachine
+from ._model import (
     Announced,
     Arrived,
     Belief,
@@ -59,7 +58,8 @@ from .model import (
     Told,
     Trouble,
 )
-from .policy import Policy
+from ._policy import Policy
+from ._restart_requests import Hosting
 
 TICK_S = 0.1
 """Seconds between two looks at deadlines and at the living nodes."""

@@ -25,10 +25,11 @@ from dataclasses import dataclass, replace
 
 from ..faults import FAILED
 from ..peers import Standing
-from .config import HealingConfig
-from .knowledge import Knowledge, Known
-from .limits import Limits
-from .model import (
+from ._action_failover import Turns
+from ._config import HealingConfig
+from ._fault_knowledge import Knowledge, Known
+from ._log_texts import nothing, outcome_of, record_of, why
+from ._model import (
     Action,
     Announced,
     Arrived,
@@ -52,11 +53,10 @@ from .model import (
     Told,
     Trouble,
 )
-from .placement import least_loaded, rendezvous
-from .policy import Policy
-from .records import nothing, outcome_of, record_of, why
-from .turns import Turns
-from .voices import Voices
+from ._placement import least_loaded, rendezvous
+from ._policy import Policy
+from ._quorum import Voices
+from ._rate_limits import Limits
 
 REQUESTED = "requested"
 """The outcome of a restart or a re-hosting that was requested."""

@@ -18,7 +18,7 @@ from ..wire.v1.healing_pb2 import (
     StandingsRequest,
     StandingTold,
 )
-from .model import Belief, Life, Perform, Record, Trouble
+from ._model import Belief, Life, Perform, Record, Trouble
 
 __all__ = [
     "AgentStanding",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from .codec import HealingAction
+from ._codec import HealingAction
 
 WAITING = 1024
 """Steps kept while they can't be stored; of more the oldest are dropped, and counted."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from .config import HealingConfig
-from .model import Trouble
+from ._config import HealingConfig
+from ._model import Trouble
 
 MAX_KEYS = 4096
 

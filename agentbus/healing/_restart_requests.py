@@ -14,10 +14,10 @@ from functools import partial
 from typing import Protocol
 
 from ..agents._context import Context
-from .codec import RehostRequest, RestartRequest, from_restart
-from .config import HealingConfig
-from .effector import OnRehost, OnRestart
-from .model import Life, Record, Trouble
+from ._codec import RehostRequest, RestartRequest, from_restart
+from ._config import HealingConfig
+from ._effector import OnRehost, OnRestart
+from ._model import Life, Record, Trouble
 
 MAX_ASKED = 1024
 """Requests remembered, so that a repeated one is done once."""

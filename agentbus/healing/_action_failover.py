@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .config import HealingConfig
-from .model import Perform, Restart
+from ._config import HealingConfig
+from ._model import Perform, Restart
 
 MAX_TURNS = 1024
 _Key = tuple[str, str]

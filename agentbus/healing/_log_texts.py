@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..peers import Standing
-from .model import Action, Belief, Record, Trouble
+from ._model import Action, Belief, Record, Trouble
 
 
 def outcome_of(belief: Belief, now: float) -> str:

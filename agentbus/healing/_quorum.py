@@ -6,8 +6,8 @@ Of f + 1 distinct nodes one at least is honest, and has found it out itself or h
 from __future__ import annotations
 
 from ..peers import Standing
-from .config import HealingConfig
-from .model import Belief
+from ._config import HealingConfig
+from ._model import Belief
 
 MAX_TOLD = 1024
 """Reported standings that are not believed yet."""

@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 
 from ..peers import PeerId, Standing
-from .config import HealingConfig
-from .model import Belief, Life, Trouble
+from ._config import HealingConfig
+from ._model import Belief, Life, Trouble
 
 MAX_LIVES = 4096
 """Standings that are remembered."""
