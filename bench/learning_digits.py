@@ -17,7 +17,7 @@ import numpy as np
 from agentbus import Node
 from agentbus.demos.learn import _digits as digits
 from agentbus.learning import Federation, mean, multi_krum
-from agentbus.learning.rules import Rule
+from agentbus.learning._aggregation_rules import Rule
 
 from .broker import nats_server
 from .processes import ROOT, Child, child

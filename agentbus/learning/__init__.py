@@ -20,21 +20,21 @@ try:
 except ModuleNotFoundError:
     raise ConfigurationError("learning needs numpy: pip install 'agentbus-network[learning]'") from None
 
+from ._aggregation_rules import clipped, mean, median, multi_krum, trimmed_mean
+from ._compression import eight_bit, top_k
+from ._federation import Federation
 from ._layout import NamedWeights
+from ._learner import Learner
+from ._model import Done, Evaluated, Evaluation, Plan, Update
 from ._saved_runs import SavedRun, drop_run, list_runs
-from .compression import eight_bit, top_k
-from .federation import Federation
+from ._server_optimizers import adam, momentum
+from ._weights import Weights
 from .gossiping import Gossip, complete, exponential, links, ring
-from .learner import Learner
-from .model import Done, Evaluated, Evaluation, Plan, Update
+from .privacy._central_noise import noise
+from .privacy._epsilon import epsilon, sigma_for
+from .privacy._local_noise import noisy_gradients
 from .privacy.homomorphic import homomorphic
 from .privacy.masks import masks
-from .privacy.noise import noise
-from .privacy.records import noisy_gradients
-from .privacy.spending import epsilon, sigma_for
-from .rules import clipped, mean, median, multi_krum, trimmed_mean
-from .servers import adam, momentum
-from .weights import Weights
 
 __all__ = [
     "Done",

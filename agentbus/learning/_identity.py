@@ -15,7 +15,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from ._layout import Layout
-from .weights import Forms
+from ._weights import Forms
 
 CALLS_KEPT = 1000
 """How many calls of `Federation.rounds` a saved run records. Earlier calls are not compared."""

@@ -22,7 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import ConfigurationError
-from .weights import Array, Form, Forms, Vector, Weights, arrays, flat, forms, shaped
+from ._weights import Array, Form, Forms, Vector, Weights, arrays, flat, forms, shaped
 
 VARIANCE = re.compile(r"(^|[._/])var(iance)?_?$")
 """The name of a statistic that cannot be negative, such as ``bn1.running_var``."""

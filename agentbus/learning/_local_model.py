@@ -16,7 +16,7 @@ import numpy as np
 
 from ..errors import Refused
 from ._layout import Kind, Layout, digest
-from .weights import Array, Weights, fault
+from ._weights import Array, Weights, fault
 
 
 class Need(Enum):

@@ -15,16 +15,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from ..errors import TooFewReplies
+from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
 from ._layout import Layout, digest
+from ._learner_discovery import RETURN_S, Roster
+from ._learner_requests import LEAST_S, Asker, Heard, Told, accept
+from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
+from ._round_state import Terms
 from ._training import Model
-from .asking import LEAST_S, Asker, Heard, Told, accept
-from .codec import DESCRIBE, EVALUATE, RECALL, to_weights
-from .collecting import Begun, Collected, Collecting
-from .model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
+from ._update_collection import Begun, Collected, Collecting
+from ._weights import Array, fault
 from .privacy._policy import Policy
-from .roster import RETURN_S, Roster
-from .round import Terms
-from .weights import Array, fault
 
 SAMPLES = "samples"
 """The key by which `Learner.evaluate` returns its number of examples."""

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, TypeAlias
 from ..errors import ContentNotFound
 from ._identity import Identity
 from ._training import Model, Stage, Training
+from ._weights import Array
 from .privacy._account import Account, latest
 from .standby import Post, Saved
-from .weights import Array
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

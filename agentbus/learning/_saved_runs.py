@@ -10,8 +10,8 @@ from ..errors import ConfigurationError
 from ..runtime._node import Node
 from .privacy._account import UNKNOWN, Account
 from .standby import Post
-from .standby.model import Record
-from .standby.post import open_bucket
+from .standby._failover import open_bucket
+from .standby._model import Record
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from ..errors import ConfigurationError
 from ._identity import Call, Identity, plan_difference, setting_differences, shape_difference
 from ._layout import Layout, digest
+from ._weights import Array, Vector, Weights, forms, shaped
 from .privacy._account import UNKNOWN, Account
-from .standby.model import Record, Relation, Saved
-from .weights import Array, Vector, Weights, forms, shaped
+from .standby._model import Record, Relation, Saved
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Refused, TooFewReplies
 from agentbus.learning import Federation, Update, masks
-from agentbus.learning.freight import PIECE, Depot
+from agentbus.learning._weight_transfer import PIECE, Depot
 from agentbus.testing import Simulation
 from agentbus.transports.memory.transport import MemoryTransport
 

@@ -18,7 +18,7 @@ from agentbus.learning import (
     noise,
     top_k,
 )
-from agentbus.learning.codec import LearnerHere, LearnersQuery
+from agentbus.learning._codec import LearnerHere, LearnersQuery
 from bench.broker import nats_server
 from bench.traffic_meter import metered
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from agentbus.learning.codec import LearnerHere
-from agentbus.learning.model import COUNTED, LATE, REFUSED
-from agentbus.learning.reporting import Reports
-from agentbus.learning.rules import FAR, SPARE
+from agentbus.learning._aggregation_rules import FAR, SPARE
+from agentbus.learning._codec import LearnerHere
+from agentbus.learning._fault_reports import Reports
+from agentbus.learning._model import COUNTED, LATE, REFUSED
 
 
 def reported(*rounds: tuple[str, str]) -> list[tuple[int, bool]]:

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning.rules import FAR, SPARE, Rule, clipped, mean, median, multi_krum, trimmed_mean
+from agentbus.learning._aggregation_rules import FAR, SPARE, Rule, clipped, mean, median, multi_krum, trimmed_mean
 
 ALL = [mean(), median(), trimmed_mean(0.2), multi_krum(2), clipped(1.0)]
 LONG = 30_001

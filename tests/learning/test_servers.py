@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning.servers import adam, momentum
+from agentbus.learning._server_optimizers import adam, momentum
 
 
 def test_momentum_adds_what_remains_of_earlier_changes():

@@ -11,9 +11,9 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import Conflict, ContentNotFound
+from agentbus.learning._weights import Array
 from agentbus.learning.standby import Post, Saved
-from agentbus.learning.standby.records import Records
-from agentbus.learning.weights import Array
+from agentbus.learning.standby._run_store import Records
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation

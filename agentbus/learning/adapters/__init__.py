@@ -7,8 +7,8 @@
 
 from __future__ import annotations
 
-from .models import get_weights, set_weights
-from .pytorch import TorchLearner
-from .scikit import SklearnLearner, prepared
+from ._model_weights import get_weights, set_weights
+from ._pytorch import TorchLearner
+from ._sklearn import SklearnLearner, prepared
 
 __all__ = ["SklearnLearner", "TorchLearner", "get_weights", "prepared", "set_weights"]

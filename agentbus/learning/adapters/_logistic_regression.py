@@ -13,8 +13,8 @@ from typing import Any
 
 import numpy as np
 
-from ..model import Plan
-from ..weights import Array
+from .._model import Plan
+from .._weights import Array
 
 ITERATIONS = 20
 """Iterations of L-BFGS that count as one epoch."""

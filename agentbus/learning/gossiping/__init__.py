@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .graphs import Graph, complete, exponential, links, ring
-from .service import Gossip
+from ._service import Gossip
+from ._topologies import Graph, complete, exponential, links, ring
 
 __all__ = ["Gossip", "Graph", "complete", "exponential", "links", "ring"]

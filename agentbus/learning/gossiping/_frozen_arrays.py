@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 
 from ...agents._context import Context
 from ...errors import AgentBusError
-from ..weights import Array, forms, packed, unpack
+from .._weights import Array, forms, packed, unpack
+from ._codec import ArrayChunk, GossipIdentity, LearnerState, LearnerStateQuery
 from ._shared_model import SharedModel, hash_array
-from .codec import ArrayChunk, GossipIdentity, LearnerState, LearnerStateQuery
 
 CHUNK = 512 << 10
 """Bytes of a frozen array in one reply."""

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from .._layout import Layout, order
+from ._codec import GossipIdentity, short_hash
 from ._shared_model import SharedModel
-from .codec import GossipIdentity, short_hash
 
 
 class Identity:

@@ -15,9 +15,9 @@ import numpy as np
 from ...errors import ConfigurationError
 from ...messaging._large_send import MOST
 from .._layout import Kind, Layout, digest
-from ..model import WRONG_SHAPE
-from ..weights import Array, Vector, Weights
-from .codec import ModelOrigin, from_vector, short_hash, to_vector
+from .._model import WRONG_SHAPE
+from .._weights import Array, Vector, Weights
+from ._codec import ModelOrigin, from_vector, short_hash, to_vector
 
 FRAME_BYTES = 1_024
 """Bytes of the largest message that are reserved for the envelope and the small fields."""

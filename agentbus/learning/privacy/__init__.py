@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import Protocol, cast
 
-from ..weights import Vector
+from .._weights import Vector
 
 KINDS = ("masks", "homomorphic")
 

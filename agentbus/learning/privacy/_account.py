@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from .spending import total_epsilon
+from ._epsilon import total_epsilon
 
 
 class Release(NamedTuple):

@@ -9,8 +9,8 @@ from typing import NamedTuple, TypeAlias, cast
 from ...errors import ConfigurationError
 from . import Scheme
 from ._account import Release
+from ._central_noise import Noise
 from .homomorphic import MOST
-from .noise import Noise
 
 Privacy: TypeAlias = Scheme | Noise | Sequence[Scheme | Noise]
 """`masks`, `homomorphic` or `noise`, or a list with one of the first two and `noise`."""

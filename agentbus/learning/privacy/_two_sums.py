@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
-from ..weights import Vector
+from .._weights import Vector
 
 if TYPE_CHECKING:
     from . import Client, Scheme, Server

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from .model import Saved
-from .post import Post
+from ._failover import Post
+from ._model import Saved
 
 __all__ = ["Post", "Saved"]

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 
 from agentbus import Agent
+from agentbus.learning._model import Plan, Update
+from agentbus.learning._weights import Array, Weights
 from agentbus.learning.gossiping import Gossip
-from agentbus.learning.model import Plan, Update
-from agentbus.learning.weights import Array, Weights
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 

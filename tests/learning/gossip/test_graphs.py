@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning.gossiping import Graph, complete, exponential, links, ring
-from agentbus.learning.gossiping.graphs import is_connected, masses
+from agentbus.learning.gossiping._topologies import is_connected, masses
 
 
 def names(count: int) -> list[str]:

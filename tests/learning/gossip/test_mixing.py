@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from agentbus.learning._weights import Vector
 from agentbus.learning.gossiping import Graph, complete, exponential, ring
-from agentbus.learning.gossiping.graphs import Links, masses
-from agentbus.learning.gossiping.mixing import Mean, Mixing, Share, mean
-from agentbus.learning.weights import Vector
+from agentbus.learning.gossiping._push_sum import Mean, Mixing, Share, mean
+from agentbus.learning.gossiping._topologies import Links, masses
 
 Models = dict[str, Vector]
 

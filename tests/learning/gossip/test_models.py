@@ -6,10 +6,10 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning import Gossip, Update, links, masks
 from agentbus.learning._layout import NamedWeights
+from agentbus.learning._weights import forms
 from agentbus.learning.gossiping import _frozen_arrays
-from agentbus.learning.gossiping.codec import ModelShare, run_id
-from agentbus.learning.gossiping.outbox import Outbox
-from agentbus.learning.weights import forms
+from agentbus.learning.gossiping._codec import ModelShare, run_id
+from agentbus.learning.gossiping._share_sender import Outbox
 from agentbus.testing import Simulation
 
 from .fleet import Drawn, gossip, host, place, start

@@ -10,10 +10,11 @@ import pytest
 from agentbus import Context, Node, Supervision, on
 from agentbus.errors import AgentStopped, Closed, ConfigurationError, TooFewReplies
 from agentbus.faults import Fault
-from agentbus.learning.gossiping import Gossip, complete, links, meeting, ring
-from agentbus.learning.gossiping.codec import ModelShare, run_id
-from agentbus.learning.model import Plan, Update
-from agentbus.learning.weights import Weights, forms
+from agentbus.learning._model import Plan, Update
+from agentbus.learning._weights import Weights, forms
+from agentbus.learning.gossiping import Gossip, complete, links, ring
+from agentbus.learning.gossiping import _peer_discovery as meeting
+from agentbus.learning.gossiping._codec import ModelShare, run_id
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 from bench.learning_kills import once

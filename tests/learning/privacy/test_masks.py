@@ -11,11 +11,14 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
+from agentbus.learning._weights import Vector
 from agentbus.learning.privacy import Client, client
-from agentbus.learning.privacy.masks import fixed, masks, messages, secret
-from agentbus.learning.privacy.masks.coordinator import MaskedRound
-from agentbus.learning.privacy.masks.learner import MaskedLearner
-from agentbus.learning.weights import Vector
+from agentbus.learning.privacy.masks import _fixed_point as fixed
+from agentbus.learning.privacy.masks import _messages as messages
+from agentbus.learning.privacy.masks import _secret_sharing as secret
+from agentbus.learning.privacy.masks import masks
+from agentbus.learning.privacy.masks._coordinator import MaskedRound
+from agentbus.learning.privacy.masks._learner import MaskedLearner
 
 SIZE = fixed.BLOCK + 5  # two blocks
 NAMES = tuple(f"c{number}" for number in range(10))

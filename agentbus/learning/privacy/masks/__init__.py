@@ -29,8 +29,8 @@ from ...._validation import count
 from ....errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from .coordinator import MaskedRound
-    from .learner import MaskedLearner
+    from ._coordinator import MaskedRound
+    from ._learner import MaskedLearner
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Masks:
             )
         if len(names) < self.threshold:
             raise ValueError(f"{len(names)} learners are there, and threshold={self.threshold}")
-        from .coordinator import MaskedRound
+        from ._coordinator import MaskedRound
 
         return MaskedRound(names, size, self.threshold)
 
@@ -82,14 +82,14 @@ def masks(threshold: int) -> Masks:
 def client(_name: str) -> MaskedLearner:
     """A learner's side of a new round. Raises `ConfigurationError` if the extra ``security`` is not installed."""
     _check_installed()
-    from .learner import MaskedLearner
+    from ._learner import MaskedLearner
 
     return MaskedLearner()
 
 
 def threshold_of(step: bytes) -> int:
     """Return the threshold that the first message of a round sets, or 0 for any other message."""
-    from .messages import HEAD, START
+    from ._messages import HEAD, START
 
     return START.unpack(step[HEAD:])[0] if len(step) == HEAD + START.size and step[0] == 0 else 0
 

@@ -1,0 +1,91 @@
+"""The agent that learns from its own data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, ClassVar
+
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import rpc
+from ..errors import ConfigurationError, DefinitionError, Refused
+from ._codec import LearnerHere, LearnersQuery, LearnReply, LearnRequest
+from ._model import Plan, Update
+from ._round_handler import Desk
+from ._weights import Weights
+from .privacy._policy import Policy, Privacy
+
+
+class Learner(Agent):
+    """Trains a model on data that stay where it is.
+
+    Write `fit`, and `evaluate` if you like, as plain functions. They run in a thread, one at a time. A learner that is
+    given no name has its node's.
+
+    Attributes:
+        federation: the name of the training that it belongs to. Trainings in one realm do not mix.
+        requires: the least privacy that this learner accepts, such as ``masks(threshold=3)``. It takes the same values
+            as ``Federation(privacy=...)``. The learner neither trains nor evaluates in a round that offers less.
+        takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
+    """
+
+    named_after_node: ClassVar[bool] = True
+    federation: str = "default"
+    requires: Privacy | None = None
+    takes_s: float = 0.0
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        if not isinstance(cls.requires, property):
+            try:
+                Policy.of(cls.requires, f"{cls.__qualname__}.requires")
+            except ConfigurationError as error:
+                raise DefinitionError(str(error)) from None
+
+    def fit(self, weights: Weights, plan: Plan) -> Update:
+        """Trains the weights on this learner's data, and returns the new ones. The arrays are yours to change."""
+        raise NotImplementedError(
+            f"{type(self).__name__} can't learn yet: write def fit(self, weights, plan) -> Update"
+        )
+
+    def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
+        """Return the metrics of the weights on this learner's data, such as ``{"loss": 0.3}``.
+
+        The key ``samples`` is not a metric. It gives the number of examples, which is this learner's weight in the
+        means. Without that key, the samples of the learner's last training count.
+        """
+        raise NotImplementedError(f"{type(self).__name__} does not evaluate: write def evaluate(self, weights, plan)")
+
+    def local_weights(self) -> Weights | None:
+        """Return this learner's own copy of the model, as `get_weights` does, or None if the learner has no copy.
+
+        A learner without a copy receives the frozen arrays once from the coordinator.
+        """
+        return None
+
+    @rpc(LearnersQuery, LearnerHere)
+    async def answer_roll_call(self, query: LearnersQuery, ctx: Context) -> LearnerHere:
+        """Says to which federation this learner belongs."""
+        return LearnerHere(
+            federation=self.federation,
+            node=ctx.node,
+            epoch=ctx.epoch,
+            evaluates=self._can_evaluate(),
+            works=ctx.working > 0 or self._desk().fetches,
+            knows_layouts=True,
+            has_model=type(self).local_weights is not Learner.local_weights,
+        )
+
+    @rpc(LearnRequest, LearnReply, concurrency=16)
+    async def take_part(self, request: LearnRequest, ctx: Context) -> LearnReply:
+        """Does this learner's part of a round."""
+        if request.federation != self.federation:
+            raise Refused(f"{ctx.me!r} learns in the federation {self.federation!r}, not in {request.federation!r}")
+        return await self._desk().answer(request, ctx)
+
+    def _can_evaluate(self) -> bool:
+        return type(self).evaluate is not Learner.evaluate
+
+    def _desk(self) -> Desk:
+        state = vars(self)
+        return state.get("__desk__") or state.setdefault("__desk__", Desk(self))

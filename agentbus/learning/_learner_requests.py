@@ -1,0 +1,318 @@
+"""A coordinator's requests to its learners, and what becomes of them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from functools import cache, cached_property
+from hashlib import sha256
+from typing import TYPE_CHECKING, NamedTuple
+
+from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders, NotConnected, Refused
+from ._codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
+from ._layout import Kind, Layout, digest
+from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
+from ._round_state import Round, Terms
+from ._weight_transfer import PIECE, Depot
+from ._weights import Bytes, Weights, packed
+
+if TYPE_CHECKING:
+    from ..runtime._node import Node
+
+LEAST_S = 0.001
+"""Seconds that are left for a round at least, so that it ends by its own rules."""
+
+
+class Told(NamedTuple):
+    """A learner's answer, and its numbers: of the weights, of their change, or of a scheme's step."""
+
+    reply: LearnReply
+    data: Bytes
+
+
+Judge = Callable[[str, Told], tuple[str, str]]
+"""The outcome that an answer has, and more about it."""
+
+
+class Heard(NamedTuple):
+    """What came of one question to several learners.
+
+    Attributes:
+        replies: the answers that count, by name.
+        outcomes: what became of each learner.
+        details: more about those whose answers do not count.
+    """
+
+    replies: dict[str, Told]
+    outcomes: dict[str, str]
+    details: dict[str, str]
+
+
+class _Parcel:
+    """Arrays for the learners. They are packed when the first learner needs them.
+
+    Args:
+        sparse: whether to leave out arrays of zeros, such as half of a new LoRA adapter. The learner needs the layout.
+    """
+
+    def __init__(self, depot: Depot, weights: Weights, *, sparse: bool = False) -> None:
+        self._depot = depot
+        self._all = weights
+        self._zeros = {place for place, each in enumerate(weights) if sparse and not each.any()}
+        self._weights = [each for place, each in enumerate(weights) if place not in self._zeros]
+        self._freight: Freight | None = None
+        self.large = sum(each.nbytes for each in self._weights) > PIECE
+
+    @cached_property
+    def hash(self) -> bytes:
+        """The hash of the arrays."""
+        return digest(self._all)
+
+    def added_to(self, request: LearnRequest) -> LearnRequest:
+        """Return a copy of the request with the arrays, or with the place where a learner fetches them."""
+        full = LearnRequest(weights=from_weights(self._weights), zero_arrays=sorted(self._zeros))
+        full.MergeFrom(request)
+        if self.large:
+            self._freight = self._freight or self._depot.offer(packed(self._weights))
+            full.freight.CopyFrom(self._freight)
+        else:
+            full.weights.data = bytes(packed(self._weights))
+        return full
+
+    def withdraw(self) -> None:
+        if self._freight is not None:
+            self._depot.withdraw(self._freight)
+            self._freight = None
+
+
+class _Question(NamedTuple):
+    """One request for many learners, without the weights and with them."""
+
+    bare: LearnRequest
+    full: Callable[[], LearnRequest]
+    large: bool
+
+
+class Asker:
+    """Asks the learners of one run, and knows which weights each of them has.
+
+    Args:
+        node: asks them.
+        about: what all requests have: the federation, the run, the plan.
+    """
+
+    def __init__(self, node: Node, about: LearnRequest) -> None:
+        self._node = node
+        self._about = about
+        self._depot = node.bus.shared(Depot)
+        self._whole = self._shared = _Parcel(self._depot, [])
+        self._layout = Layout((), (), ())
+        self._set_up = LearnRequest()
+        self._have: dict[str, int] = {}
+        self._open: dict[str, asyncio.Task[Told]] = {}
+        self._moved_s: dict[str, float] = {}
+
+    def idle(self, name: str, since_s: float) -> None:
+        """A learner has not computed since then. If it was asked before, the question or its answer is lost: the link
+        was away, or the learner was started again. So it is asked again."""
+        if name in self._open and self._moved_s[name] < since_s:
+            self._open[name].cancel()
+
+    def load(self, weights: Weights, version: int, layout: Layout | None = None, frozen_hash: bytes = b"") -> None:
+        """From now on the requests are about this model, which that round has made.
+
+        Args:
+            layout: the layout of `weights`; by default, the layout that `weights` have.
+            frozen_hash: the hash of the frozen arrays.
+        """
+        self.close()
+        self._about.version = version
+        layout = layout or Layout.of(weights)
+        if layout != self._layout or frozen_hash != self._set_up.frozen_hash:
+            self._layout, self._set_up, self._have = layout, _set_up(self._about, layout, frozen_hash), {}
+        self._whole = self._shared = _Parcel(self._depot, weights)
+        if len(layout.shared) < len(weights):
+            self._shared = _Parcel(self._depot, layout.pick(weights), sparse=True)
+
+    def close(self) -> None:
+        """Keeps no weights for learners any more."""
+        self._whole.withdraw()
+        self._shared.withdraw()
+
+    async def ask(
+        self,
+        steps: Mapping[str, bytes],
+        number: int,
+        kind: int,
+        judge: Judge,
+        terms: Terms,
+        *,
+        fits: bool = False,
+        scheme: str = "",
+        two_sums: bool = False,
+        whole: Collection[str] = (),
+    ) -> Heard:
+        """Asks several learners at once. See `Round` for the end. Who has not answered by then hears that the answer is
+        not wanted any more.
+
+        Args:
+            steps: the learners, and what each is told of its own.
+            number: that of the round.
+            kind: what they are to do.
+            judge: says what an answer is worth.
+            terms: when it ends.
+            fits: whether they train in a step of a scheme.
+            scheme: in the first step of a scheme, its kind.
+            two_sums: whether the scheme sums statistics and counters separately.
+            whole: the learners that receive and return the whole model, as learners of version 0.1 do.
+        """
+        about = LearnRequest(round=number, kind=kind, fits=fits, scheme=scheme)  # pyright: ignore[reportArgumentType]
+        about.MergeFrom(self._about)
+        about.two_sums = two_sums
+        usual, outdated = self._questions(about)
+        loop = asyncio.get_running_loop()
+        course = Round(steps, terms, loop.time())
+        heard = Heard({}, {}, {})
+        asked: dict[asyncio.Task[Told], str] = {}
+
+        def begin(name: str) -> asyncio.Task[Told]:
+            left_s = max(LEAST_S, course.ends_s - loop.time())
+            asking = self._one(name, outdated if name in whole else usual, steps[name], left_s)
+            task = loop.create_task(asking, name=f"ask the learner {name}")
+            asked[task], self._open[name], self._moved_s[name] = name, task, loop.time()
+            return task
+
+        open_ = {begin(name) for name in steps}
+        try:
+            while not course.over(loop.time()):
+                wait_s = max(0.0, course.ends_s - loop.time())
+                ended, open_ = await asyncio.wait(open_, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in sorted(ended, key=asked.__getitem__):
+                    name = asked[task]
+                    if task.cancelled():
+                        open_.add(begin(name))
+                        continue
+                    error = task.exception()
+                    if isinstance(error, Closed) or not isinstance(error, AgentBusError | None):
+                        raise error
+                    outcome, detail = judge(name, task.result()) if error is None else _fate(error)
+                    if course.hear(name, outcome, loop.time()):
+                        if outcome == COUNTED:
+                            heard.replies[name] = task.result()
+                        elif detail:
+                            heard.details[name] = detail
+        finally:
+            self._open = {}
+            for task in open_:
+                task.cancel()
+            await asyncio.gather(*asked, return_exceptions=True)
+        course.close()
+        heard.outcomes.update(course.outcomes)
+        return heard
+
+    def _questions(self, about: LearnRequest) -> tuple[_Question, _Question]:
+        """Return the request with the shared arrays, and the request with the whole model."""
+        if about.kind in (DESCRIBE, RECALL):  # these requests need no model
+            question = _Question(about, lambda: about, large=False)
+            return question, question
+        keyed = LearnRequest(layout_key=self._set_up.layout_key)
+        keyed.MergeFrom(about)
+        if not all_trained(self._layout):
+            about.compression = ""  # a learner without the layout would also compress statistics and counters
+        return (
+            _Question(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large),
+            _Question(about, cache(lambda: self._whole.added_to(about)), self._whole.large),
+        )
+
+    async def _one(self, name: str, question: _Question, step: bytes, timeout_s: float) -> Told:
+        loop = asyncio.get_running_loop()
+
+        def moved() -> None:
+            self._moved_s[name] = loop.time()
+
+        async def request(message: LearnRequest, step: bytes = b"") -> LearnReply:
+            moved()
+            found = await self._node.request(_with(message, step), LearnReply, to=name, timeout_s=timeout_s)
+            moved()
+            return found
+
+        version, have = question.bare.version, self._have.get(name)
+        # A busy learner needs no large weights, and a new learner needs the layout first.
+        bare_first = have == version or question.large or (have is None and bool(question.bare.layout_key))
+        # A new learner of a fine-tuning often has the shared arrays, from its own model or from an earlier call.
+        may_have = have is None and bool(question.bare.layout_key and self._layout.frozen)
+        bare = _with_hash(question.bare, self._shared.hash) if may_have else question.bare
+        reply = await request(bare if bare_first else question.full(), step)
+        if reply.lacks_layout:
+            prepared = await request(self._set_up)
+            if prepared.other_frozen_arrays:
+                self._node.log.warning(
+                    "the frozen arrays of a learner differ from the coordinator's, so they are sent to it once",
+                    federation=self._about.federation,
+                    learner=name,
+                )
+            if prepared.lacks_weights:
+                await request(self._whole.added_to(self._set_up))
+            if may_have:
+                reply = await request(bare, step)
+        if reply.lacks_layout or reply.lacks_weights:
+            reply = await request(question.full(), step)
+        if reply.lacks_layout:
+            raise Busy(f"{name!r} was restarted during the round")
+        self._have[name] = version
+        if reply.HasField("freight"):
+            async with asyncio.timeout(timeout_s):
+                return Told(reply, await self._depot.fetch(reply.freight, self._node.port, moved))
+        return Told(reply, reply.weights.data or reply.change or reply.step)
+
+
+def all_trained(layout: Layout) -> bool:
+    """Return whether every array is trained, so that learners of version 0.1 treat the model correctly."""
+    return all(kind is Kind.TRAINED for kind in layout.kinds)
+
+
+def _set_up(about: LearnRequest, layout: Layout, frozen_hash: bytes) -> LearnRequest:
+    """Return the request that prepares a learner. A plain list needs none, because its types determine its layout."""
+    if not layout.names and len(layout.shared) == len(layout.forms):
+        return LearnRequest()
+    text = layout.to_json()
+    return LearnRequest(
+        federation=about.federation,
+        training=about.training,
+        kind=PREPARE,
+        layout=text,
+        frozen_hash=frozen_hash,
+        layout_key=sha256(f"{about.training} {text}".encode() + frozen_hash).digest()[:16],
+    )
+
+
+def _with(request: LearnRequest, step: bytes) -> LearnRequest:
+    if not step:
+        return request
+    own = LearnRequest()
+    own.CopyFrom(request)
+    own.step = step
+    return own
+
+
+def _with_hash(request: LearnRequest, shared_hash: bytes) -> LearnRequest:
+    own = LearnRequest(shared_hash=shared_hash)
+    own.MergeFrom(request)
+    return own
+
+
+def accept(_name: str, _told: Told) -> tuple[str, str]:
+    """A `Judge` that counts every reply."""
+    return COUNTED, ""
+
+
+def _fate(error: BaseException) -> tuple[str, str]:
+    """What an error says of a learner."""
+    text = str(error)
+    if isinstance(error, Busy):
+        return LATE, text
+    if isinstance(error, NoResponders | DeadlineExceeded | NotConnected):
+        return DIED, text
+    if isinstance(error, Refused) and text in (NOT_FINITE, WRONG_SHAPE):
+        return text, ""
+    return REFUSED, text

@@ -1,0 +1,283 @@
+"""How the updates of a round become new weights: openly, by a rule, or hidden from the coordinator, as a sum."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple, Protocol
+
+import numpy as np
+
+from ._aggregation_rules import Combined, Rule, combine, mean
+from ._codec import FIT, HIDE, to_weights
+from ._compression import Compression, for_layout
+from ._layout import Layout
+from ._learner_requests import Asker, Told, accept, all_trained
+from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
+from ._round_state import Terms
+from ._weights import Forms, Vector, Weights, fault, flat
+from .privacy import Scheme
+from .privacy._central_noise import Noise
+from .privacy._two_sums import TwoSumsServer
+from .privacy.masks import Masks
+
+LARGE = 1 << 20
+"""Bytes of weights that would hold up the event loop: the updates are combined in a thread."""
+
+
+class Begun(NamedTuple):
+    """What a round begins with.
+
+    Attributes:
+        number: that of the round.
+        names: the learners that were drawn for it.
+        expected: the divisor of a sum with noise.
+        at: the vector of the shared arrays.
+        forms: the types and shapes of the shared arrays.
+        keys: the learners' identities, if there are some. Each has one vote.
+        layout: the layout of the model.
+        weights: the whole model.
+        outdated: the learners of version 0.1, which receive and return the whole model.
+        may_be_empty: whether a round without updates still makes new weights, from the noise alone.
+    """
+
+    number: int
+    names: Sequence[str]
+    expected: float
+    at: Vector
+    forms: Forms
+    keys: Mapping[str, bytes]
+    layout: Layout = Layout((), (), ())
+    weights: Weights = ()
+    outdated: Collection[str] = ()
+    may_be_empty: bool = False
+
+
+@dataclass(slots=True)
+class Collected:
+    """What a round has brought.
+
+    Attributes:
+        vector: the new weights; None if no update could be used.
+        outcomes: what became of each learner; empty for one that did its part in a round that failed.
+        metrics: the means of the learners' metrics.
+        details: more about those that do not count.
+        failure: why there are no new weights, if that is not each learner's own fault.
+        thawed: the positions of frozen arrays that training has changed. The round must then be repeated.
+    """
+
+    vector: Vector | None
+    outcomes: dict[str, str]
+    metrics: Mapping[str, float] = field(default_factory=dict[str, float])
+    details: dict[str, str] = field(default_factory=dict[str, str])
+    failure: str = ""
+    thawed: Collection[int] = ()
+
+    @property
+    def left_out(self) -> dict[str, str]:
+        """The learners that do not count, and why."""
+        return {name: outcome for name, outcome in self.outcomes.items() if outcome != COUNTED}
+
+    @property
+    def why(self) -> str:
+        """Why there are no new weights."""
+        each = (f"{name}: {self.details.get(name, outcome)}" for name, outcome in self.left_out.items() if outcome)
+        return ": ".join(filter(None, [self.failure or "no update could be used", "; ".join(each)]))
+
+    @property
+    def passes(self) -> bool:
+        """Whether another try may bring new weights: not if each learner has failed by itself."""
+        return bool(self.failure) or set(self.left_out.values()) <= {LATE, DIED}
+
+    def done(self, number: int, evaluation: Mapping[str, float]) -> Done:
+        """As users see it."""
+        counted = tuple(name for name, outcome in self.outcomes.items() if outcome == COUNTED)
+        return Done(
+            number=number,
+            counted=counted,
+            left_out=self.left_out,
+            metrics=self.metrics,
+            evaluation=dict(evaluation),
+            details=self.details,
+            evaluations=evaluation.evaluations if isinstance(evaluation, Evaluated) else {},
+        )
+
+
+class Collecting(Protocol):
+    """A way to new weights."""
+
+    @property
+    def compression(self) -> str:
+        """How the learners compress their changes; empty: not at all."""
+        ...
+
+    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+        """Has the learners train, and combines what they return."""
+        ...
+
+
+class Open:
+    """The coordinator sees each update."""
+
+    def __init__(self, rule: Rule, compress: Compression | None) -> None:
+        self._rule = rule
+        self._compress = compress
+        self.compression = "" if compress is None else compress.spec()
+
+    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+        """See `Collecting`."""
+        updates: dict[str, Vector] = {}
+        thawed: set[int] = set()
+
+        def judge(name: str, told: Told) -> tuple[str, str]:
+            try:
+                found = self._read(told, begun, name in begun.outdated)
+            except ValueError as error:
+                return REFUSED, f"its answer can't be read: {error}"
+            if isinstance(found, str):
+                return found, ""
+            if isinstance(found, list):
+                thawed.update(found)
+            else:
+                updates[name] = found
+            return COUNTED, ""
+
+        heard = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated)
+        names = sorted(heard.replies)
+        if thawed or not (names or begun.may_be_empty):
+            return Collected(None, heard.outcomes, details=heard.details, thawed=thawed)
+        # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
+        voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
+        samples = {name: max(1, heard.replies[name].reply.samples) for name in names}
+        rule = self._rule.expecting(begun.expected) if isinstance(self._rule, Noise) else self._rule
+
+        def combined() -> Combined:
+            votes = [
+                _vote([updates[each] for each in some], [samples[each] for each in some], begun.at) for some in voters
+            ]
+            return combine(
+                rule, votes, [sum(samples[each] for each in some) for some in voters], begun.at, begun.layout
+            )
+
+        vector, refused = await asyncio.to_thread(combined) if begun.at.nbytes > LARGE else combined()
+        for name, why in ((name, why) for index, why in refused.items() for name in voters[index]):
+            heard.outcomes[name] = REFUSED
+            heard.details[name] = why
+            del heard.replies[name]
+        return Collected(vector, heard.outcomes, means(heard.replies), heard.details)
+
+    def _read(self, told: Told, begun: Begun, outdated: bool) -> Vector | list[int] | str:
+        """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
+        layout = begun.layout
+        if told.reply.thawed:
+            if not set(told.reply.thawed) <= set(layout.frozen):
+                raise ValueError("it lists arrays that are not frozen")
+            return list(told.reply.thawed)
+        if self._compress is not None and (not outdated or all_trained(layout)):
+            change = for_layout(self._compress, layout).decode(bytes(told.data), begun.at.size)
+            return begun.at + change if np.isfinite(change).all() else NOT_FINITE
+        weights = to_weights(told.reply.weights, told.data)
+        if outdated:
+            return fault(weights, layout.forms) or layout.changed(begun.weights, weights) or layout.vector(weights)
+        return fault(weights, begun.forms) or flat(weights)
+
+
+class Hidden:
+    """The coordinator sees the sum of the updates only.
+
+    Args:
+        scheme: hides the updates.
+        noise: is added to the sum. The learners then clip their own updates.
+    """
+
+    compression = ""
+
+    def __init__(self, scheme: Scheme, noise: Noise | None = None) -> None:
+        self._scheme = scheme
+        self._noise = noise
+
+    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+        """See `Collecting`."""
+        outdated = [name for name in begun.names if name in begun.outdated]
+        if outdated and self._noise is not None:
+            found = await self._sum(asker, begun._replace(names=sorted(set(begun.names) - set(outdated))), terms)
+            found.outcomes |= dict.fromkeys(outdated, REFUSED)
+            found.details |= dict.fromkeys(outdated, "it cannot clip its update. Upgrade agentbus on its node")
+            return found
+        if not outdated or not begun.layout.frozen:
+            return await self._sum(asker, begun, terms)
+        # All vectors of a sum have the same size, so every learner uses the whole model in this round.
+        whole = begun.layout.whole()
+        found = await self._sum(asker, begun._replace(at=whole.vector(begun.weights), outdated=begun.names), terms)
+        if found.vector is not None:
+            weights = whole.model(found.vector, begun.weights)
+            found.thawed = begun.layout.changed(begun.weights, weights)
+            found.vector = None if found.thawed else begun.layout.convert(found.vector, whole)
+        return found
+
+    async def _sum(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+        outcomes: dict[str, str] = dict.fromkeys(begun.names, "")
+        scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
+        trained = begun.layout.trained if set(begun.names).isdisjoint(begun.outdated) else None
+        ask = partial(asker.ask, two_sums=trained is not None, whole=begun.outdated)
+        try:
+            if trained is None:
+                server = scheme.server(begun.names, begun.at.size)
+            else:
+                server = TwoSumsServer(scheme, begun.names, begun.at, trained)
+        except ValueError as error:
+            return Collected(None, outcomes, failure=str(error))
+        details: dict[str, str] = {}
+        fitted: Mapping[str, Told] = {}
+        kind = scheme.kind
+        # The training step must not end before enough learners for the scheme have replied.
+        enough = terms.enough and max(terms.enough, getattr(scheme, "threshold", 2))
+        while (messages := server.ask()) is not None:
+            step = terms._replace(enough=enough if server.fits else None)
+            heard = await ask(messages, begun.number, HIDE, accept, step, fits=server.fits, scheme=kind)
+            kind = ""
+            if server.fits:
+                fitted = heard.replies
+            outcomes |= {name: outcome for name, outcome in heard.outcomes.items() if outcome != COUNTED}
+            details |= heard.details
+            if thawed := {at for told in heard.replies.values() for at in told.reply.thawed} & set(begun.layout.frozen):
+                return Collected(None, outcomes, details=details, thawed=thawed)
+            try:
+                server.take({name: bytes(told.data) for name, told in heard.replies.items()})
+            except ValueError as error:
+                return Collected(None, outcomes, details=details, failure=str(error))
+        total, samples = server.total()
+        for name, why in server.left_out.items():
+            outcomes[name] = outcomes[name] or REFUSED
+            details.setdefault(name, why)
+        outcomes |= dict.fromkeys(server.counted, COUNTED)
+        replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
+        if self._noise is None:
+            return Collected(begun.at + total / samples, outcomes, means(replies), details)
+        vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
+        return Collected(vector, outcomes, means(replies), details)
+
+
+def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:
+    """The learners of each identity together. Without identities, each by itself."""
+    groups: dict[bytes | str, list[str]] = {}
+    for name in names:
+        groups.setdefault(keys.get(name) or name, []).append(name)
+    return groups.values()
+
+
+def _vote(updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Vector:
+    return updates[0] if len(updates) == 1 else mean()(updates, samples, at).vector
+
+
+def means(replies: Mapping[str, Told]) -> dict[str, float]:
+    """The mean of each metric, by the samples of those that have it."""
+    sums: dict[str, tuple[float, int]] = {}
+    for name in sorted(replies):
+        samples = max(1, replies[name].reply.samples)
+        for metric, value in replies[name].reply.metrics.items():
+            total, weight = sums.get(metric, (0.0, 0))
+            sums[metric] = total + value * samples, weight + samples
+    return {metric: total / weight for metric, (total, weight) in sorted(sums.items())}

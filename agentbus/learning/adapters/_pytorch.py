@@ -1,0 +1,124 @@
+"""The adapter for PyTorch. It does not import torch, because the model provides every tensor method that it needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from ...errors import ConfigurationError
+from .._layout import Layout, NamedWeights, arrange
+from .._learner import Learner
+from .._model import Plan, Update
+from .._weights import Array, Weights
+
+Function: TypeAlias = Callable[[Any, Plan], Mapping[str, float] | None]
+"""Receives the module and the plan, and may return metrics by name."""
+
+
+class TorchLearner(Learner):
+    """Trains a `torch.nn.Module` with a function that you write.
+
+    Parameters are trained if they require a gradient, and are frozen otherwise. Floating-point buffers are statistics,
+    and integer buffers are counters.
+
+    Args:
+        model: the module, on the device where it is trained. Each learner needs its own module.
+        train: ``def train(model, plan)`` trains the module in place. It may return metrics, such as ``{"loss": 0.3}``.
+        samples: how many examples `train` uses, which is the weight of this learner in the mean.
+        evaluate: ``def evaluate(model, plan)`` returns metrics of the module and does not train it.
+        federation: the name of the training.
+    """
+
+    def __init__(
+        self,
+        model: Any,
+        train: Function,
+        *,
+        samples: int,
+        evaluate: Function | None = None,
+        federation: str = "default",
+    ) -> None:
+        self.federation = federation
+        self.model = model
+        self._train, self._evaluate, self._samples = train, evaluate, samples
+
+    def local_weights(self) -> Weights:
+        """Return the module's own weights, so that its frozen arrays need not be sent to this learner."""
+        return read(self.model)
+
+    def fit(self, weights: Weights, plan: Plan) -> Update:
+        """Train these weights, with the module in training mode."""
+        write(self.model, weights)
+        self.model.train()
+        metrics = self._train(self.model, plan)
+        return Update(self._result(weights), samples=self._samples, metrics={} if metrics is None else metrics)
+
+    def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
+        """Return the metrics of these weights, with the module in evaluation mode."""
+        if self._evaluate is None:
+            return {}
+        write(self.model, weights)
+        self.model.eval()
+        metrics = self._evaluate(self.model, plan)
+        return {} if metrics is None else metrics
+
+    def _can_evaluate(self) -> bool:
+        return self._evaluate is not None or type(self).evaluate is not TorchLearner.evaluate
+
+    def _result(self, given: Weights) -> list[Array]:
+        """Read the module. A frozen array that the module has only rounded, to bfloat16 say, is returned as given."""
+        found = read(self.model)
+        layout = Layout.of(found)
+        before, tensors = layout.arrange(given), list(self.model.state_dict().values())
+        for place in layout.changed(before, found):
+            if np.array_equal(_array(tensors[place].new_tensor(before[place])), found[place]):
+                found[place] = before[place]
+        return found
+
+
+def read(model: Any) -> list[Array]:
+    """Copy the tensors of the module's `state_dict`. Types that numpy lacks, such as bfloat16, become float32."""
+    state = {name: _array(tensor) for name, tensor in _tensors(model).items()}
+    # Tied weights appear in the state under each of their names.
+    frozen = [name for name, each in model.named_parameters(remove_duplicate=False) if not each.requires_grad]
+    buffers = [name for name, _ in model.named_buffers(remove_duplicate=False) if name in state]
+    return NamedWeights(
+        state,
+        statistics=[name for name in buffers if state[name].dtype.kind in "fc"],
+        frozen=[name for name in frozen if name in state],
+    )
+
+
+def write(model: Any, weights: Weights) -> None:
+    """Load these weights into the module, by name if they have names. Raises `ConfigurationError` if they differ."""
+    state = _tensors(model)
+    try:
+        weights = arrange(weights, list(state))
+    except ValueError as error:
+        raise ConfigurationError(f"The weights do not fit {type(model).__name__}: {error}") from None
+    need, have = [tuple(tensor.shape) for tensor in state.values()], [each.shape for each in weights]
+    if need != have:
+        raise ConfigurationError(f"{type(model).__name__} has weights of the shapes {need}, not {have}")
+    new = {name: tensor.new_tensor(each) for (name, tensor), each in zip(state.items(), weights, strict=True)}
+    model.load_state_dict(new)
+
+
+def _tensors(model: Any) -> dict[str, Any]:
+    state: dict[str, Any] = model.state_dict()
+    for name, value in state.items():
+        if not hasattr(value, "new_tensor"):
+            raise ConfigurationError(
+                f"The entry {name!r} in the state of {type(model).__name__} is not a tensor. "
+                "Write a Learner that selects the tensors and returns them as NamedWeights."
+            )
+    return state
+
+
+def _array(tensor: Any) -> Array:
+    here = tensor.cpu()
+    try:
+        return here.numpy().copy()
+    except TypeError:
+        return here.float().numpy()

@@ -1,0 +1,168 @@
+"""The adapter for scikit-learn. It does not import scikit-learn."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
+from inspect import signature
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from ...errors import ConfigurationError
+from .._layout import NamedWeights, arrange
+from .._learner import Learner
+from .._model import Plan, Update
+from .._weights import Array, Weights
+from . import _logistic_regression
+
+Classes: TypeAlias = Sequence[Any] | Array
+
+WORKS = (
+    *("SGDClassifier", "SGDRegressor", "Perceptron", "MLPClassifier", "MLPRegressor"),
+    *("PassiveAggressiveClassifier", "PassiveAggressiveRegressor", "LogisticRegression"),
+)
+"""The models whose weights can be averaged. Their subclasses work too."""
+
+
+class SklearnLearner(Learner):
+    """Trains a scikit-learn model for ``plan["epochs"]`` epochs in each round, or for one epoch.
+
+    An epoch is one call of `partial_fit`. For a `LogisticRegression` it is 20 iterations of L-BFGS, up to `max_iter` in
+    a round. A proximal term of the weight ``plan["mu"]``, or 0.1, keeps those iterations near the round's weights.
+
+    Its metrics are the accuracy of a classifier, or the mean squared error of a regressor as ``loss``. What else the
+    model remembers stays with the learner, such as the number of steps. Raises `ConfigurationError` for a model whose
+    weights can't be averaged, and for labels that `classes` lacks.
+
+    Args:
+        model: a LogisticRegression, SGDClassifier, SGDRegressor, Perceptron, MLPClassifier or MLPRegressor. Only its
+            settings are used.
+        x: the data, a row for each example.
+        y: their labels or numbers.
+        classes: for a classifier: all labels, also those that only other learners have.
+        test: other data and labels for the evaluation; by default `x` and `y`.
+        federation: the name of the training.
+    """
+
+    def __init__(
+        self,
+        model: Any,
+        x: Any,
+        y: Any,
+        *,
+        classes: Classes | None = None,
+        test: tuple[Any, Any] | None = None,
+        federation: str = "default",
+    ) -> None:
+        self.federation = federation
+        self._x, self._y = _rows(x), np.asarray(y)
+        self._test = (self._x, self._y) if test is None else (_rows(test[0]), np.asarray(test[1]))
+        if classes is not None and (unknown := np.setdiff1d(self._y, np.asarray(classes))).size:
+            raise ConfigurationError(f"y has labels that classes lacks: {unknown[:5].tolist()}")
+        self.model = _begun(model, self._x[:1], self._y[:1], classes)
+
+    def local_weights(self) -> Weights:
+        """Return the model's own weights."""
+        return read(self.model)
+
+    def fit(self, weights: Weights, plan: Plan) -> Update:
+        """Trains these weights on the learner's data."""
+        write(self.model, weights)
+        if hasattr(self.model, "partial_fit"):
+            for _ in range(plan.get("epochs", 1)):
+                if plan.stopped:
+                    break
+                self.model.partial_fit(self._x, self._y)
+        else:
+            _logistic_regression.train(self.model, self._x, self._y, plan)
+        return Update(read(self.model), samples=len(self._y), metrics=self._measured(self._x, self._y))
+
+    def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
+        """How good these weights are on the learner's data."""
+        write(self.model, weights)
+        return self._measured(*self._test)
+
+    def _measured(self, x: Any, y: Array) -> dict[str, float]:
+        found = self.model.predict(x)
+        if hasattr(self.model, "classes_"):
+            return {"accuracy": float((found == y).mean())}
+        return {"loss": float(((found - y) ** 2).mean())}
+
+
+def prepared(model: Any, features: int, classes: Classes | None = None, outputs: int = 1) -> Any:
+    """A model of scikit-learn that has weights before it has seen data: zeros in linear models, else random ones.
+
+    Raises `ConfigurationError` for a model whose weights can't be averaged.
+
+    Args:
+        model: one that `SklearnLearner` takes. Only its settings are used.
+        features: the columns of the data.
+        classes: for a classifier: all labels.
+        outputs: for a regressor: how many numbers it predicts for a row.
+    """
+    y: Any = np.zeros((1, outputs) if outputs > 1 else 1) if classes is None else np.asarray(classes)[:1]
+    return _begun(model, np.zeros((1, features)), y, classes)
+
+
+def read(model: Any) -> list[Array]:
+    """A copy of the model's weights. Raises `ConfigurationError` if it has none that can be averaged."""
+    return NamedWeights({name: part.copy() for name, part in _parts(model).items()})
+
+
+def write(model: Any, weights: Weights) -> None:
+    """Gives the model these weights. Raises `ConfigurationError` for other shapes."""
+    named = _parts(model)
+    try:
+        parts, weights = list(named.values()), arrange(weights, list(named))
+    except ValueError as error:
+        raise ConfigurationError(f"The weights do not fit {type(model).__name__}: {error}") from None
+    need, have = [part.shape for part in parts], [each.shape for each in weights]
+    if need != have:
+        raise ConfigurationError(f"{type(model).__name__} has weights of the shapes {need}, not {have}")
+    for part, each in zip(parts, weights, strict=True):
+        part[...] = each
+
+
+def _begun(model: Any, x: Any, y: Any, classes: Classes | None) -> Any:
+    """A new model with the same settings. It has weights for data like this example."""
+    _check(model)
+    incremental = hasattr(model, "partial_fit")
+    if classes is None and (not incremental or "classes" in signature(model.partial_fit).parameters):
+        raise ConfigurationError(f"{type(model).__name__}: name all labels that a learner may have: classes=[...]")
+    new = type(model)(**deepcopy(model.get_params(deep=False)))  # weights of another type would not suit the data
+    if incremental:
+        new.partial_fit(x, y, **({} if classes is None else {"classes": np.asarray(classes)}))
+    else:
+        _logistic_regression.initialize(new, x.shape[1], np.unique(np.asarray(classes)))
+    if not hasattr(new, "coefs_"):
+        write(new, [np.zeros_like(part) for part in _parts(new).values()])
+    return new
+
+
+def _parts(model: Any) -> dict[str, Array]:
+    """The arrays with which the model computes, by name."""
+    _check(model)
+    if hasattr(model, "coefs_"):
+        groups = {"coefs_": model.coefs_, "intercepts_": model.intercepts_}
+        return {f"{name}.{layer}": part for name, group in groups.items() for layer, part in enumerate(group)}
+    if hasattr(model, "coef_"):
+        return {"coef_": model.coef_, "intercept_": model.intercept_}
+    raise ConfigurationError(f"{type(model).__name__} has no weights yet: use prepared(model, features=...)")
+
+
+def _check(model: Any) -> None:
+    name = type(model).__name__
+    if not any(each.__name__ in WORKS for each in type(model).__mro__):
+        raise ConfigurationError(f"the weights of {name} can't be averaged: use one of {', '.join(WORKS)}")
+    if hasattr(model, "Cs"):
+        raise ConfigurationError(
+            f"{name} would choose another C at each learner. Use LogisticRegression with a fixed C."
+        )
+    if getattr(model, "average", False):
+        raise ConfigurationError(f"{name}(average=...) trains weights that it does not show: leave average out")
+
+
+def _rows(x: Any) -> Any:
+    """Sparse data by rows, all other data as an array."""
+    return x.tocsr() if hasattr(x, "tocsr") else np.asarray(x)

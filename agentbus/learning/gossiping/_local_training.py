@@ -1,0 +1,91 @@
+"""A learner's own training, in a thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, Protocol
+
+from ...agents._context import Context
+from ...errors import AgentStopped, ConfigurationError, said
+from .._model import REFUSED, WRONG_SHAPE, Plan, Update
+from .._weights import Array, Vector, Weights, fault
+from ._shared_model import SharedModel, check_size
+
+TRIES = 3
+"""A learner whose `fit` raises so often in a row gives up."""
+
+
+class Trains(Protocol):
+    """What gossip needs of a learner: `agentbus.learning.Learner` has it."""
+
+    federation: str
+    takes_s: float
+
+    def fit(self, weights: Weights, plan: Plan) -> Update: ...
+
+
+class Trained(NamedTuple):
+    """The result.
+
+    Attributes:
+        model: the new weights; the old ones if the new ones can't be used.
+        fault: why not: ``"wrong shape"``, ``"not finite"`` or ``"refused"``; empty if all is well.
+        metrics: what the learner says of its training.
+        detail: what `fit` has raised.
+    """
+
+    model: Vector
+    fault: str = ""
+    metrics: Mapping[str, float] = {}
+    detail: str = ""
+
+
+class Training:
+    """Has a learner train, and counts its failures.
+
+    Args:
+        learner: trains.
+        like: converts between the model and its vector.
+        plan: what the learner is told.
+    """
+
+    def __init__(self, learner: Trains, like: SharedModel, plan: Mapping[str, Any]) -> None:
+        self._learner = learner
+        self._shared = like
+        self._plan = plan
+        self._failures = 0
+
+    async def train(self, model: Vector, number: int, stopped: Callable[[], bool], ctx: Context) -> Trained:
+        """Trains a model for round `number`. Raises `AgentStopped` when `fit` has failed several times in a row."""
+        plan = Plan(self._plan, number, stopped)
+        try:
+            trained, new, changed = await ctx.work(self._fit, model, plan, takes_s=self._learner.takes_s)
+        except Exception as error:
+            self._failures += 1
+            text = f"{type(self._learner).__name__}.fit: {type(error).__name__}: {said(error)}"
+            ctx.log.error("a learner could not train", round=number, why=text, exc_info=error)
+            if self._failures >= TRIES:
+                raise AgentStopped(f"{text}: it has failed {TRIES} times in a row") from error
+            return Trained(model, REFUSED, detail=text)
+        self._failures = 0
+        if trained.fault:
+            return trained
+        shared = self._shared
+        shared.thaw(changed)
+        check_size(shared.like, shared.layout)
+        return trained._replace(model=shared.layout.vector(new).astype(shared.like.dtype, copy=False))
+
+    def _fit(self, model: Vector, plan: Plan) -> tuple[Trained, list[Array], list[int]]:
+        """Return the outcome, the new weights, and the positions of the frozen arrays that `fit` has changed."""
+        layout = self._shared.layout
+        update: Any = self._learner.fit(self._shared.copy_weights(model), plan)
+        if not isinstance(update, Update):
+            raise ConfigurationError(f"it returned a {type(update).__name__}: return an Update(weights, samples=...)")
+        try:
+            new = layout.arrange(update.weights)
+        except ValueError as error:
+            return Trained(model, WRONG_SHAPE, detail=str(error)), [], []
+        if wrong := fault(new, layout.forms):
+            return Trained(model, wrong), [], []
+        metrics = {str(name): float(value) for name, value in update.metrics.items()}
+        return Trained(model, metrics=metrics), new, layout.changed(self._shared.base, new)

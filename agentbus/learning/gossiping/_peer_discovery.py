@@ -1,0 +1,169 @@
+"""Finds the learners of one run among the agents that are alive."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ...agents._context import Context
+from ...errors import AgentBusError, ConfigurationError, TooFewReplies
+from ...messaging._serialization import full_name
+from ._codec import GossipIdentity, LearnerState, LearnerStateQuery
+from ._identity import Identity
+
+ASK_S = 1.0
+"""Seconds that a learner has to say what it learns. It is asked again later."""
+QUIET_S = 1.0
+"""Learning begins when no learner has joined for so many seconds."""
+LOOK_S = 0.1
+LOOK_EACH_S = 0.01
+"""Seconds between two looks at the agents that are alive, for each of them."""
+WARN_S = 10.0
+"""Seconds after which the log says that learners are missing."""
+WAIT_S = 600.0
+"""Seconds after which they are not waited for any longer."""
+QUERY = full_name(LearnerStateQuery)
+
+
+class Meeting:
+    """The learners of a run, as far as this one knows.
+
+    Args:
+        federation: its name.
+        run: see `codec.run_id`.
+        identity: separates experiments that have the same run id.
+
+    Attributes:
+        names: the other learners that are there.
+        seen: these, and those that were there before.
+        changed_s: when the last one was met, by the event loop's time.
+        begun: whether one of them, or this one, has begun.
+    """
+
+    def __init__(self, federation: str, run: int, identity: Identity) -> None:
+        self._federation = federation
+        self._run = run
+        self._identity = identity
+        self._identities: dict[str, GossipIdentity] = {}  # of the learners of this run
+        self._conflicts: dict[str, str] = {}  # how the learners of other experiments differ
+        self._warned: set[str] = set()
+        self._ours: dict[tuple[str, int], bool] = {}  # by name and epoch
+        self._there: set[tuple[str, int]] = set()
+        self._look_s = 0.0
+        self.names: frozenset[str] = frozenset()
+        self.seen: set[str] = set()
+        self.changed_s = 0.0
+        self.begun = False
+
+    @property
+    def identities(self) -> dict[str, GossipIdentity]:
+        """How the other learners of this run have introduced themselves."""
+        return dict(self._identities)
+
+    async def look(self, number: int, ctx: Context) -> dict[str, int]:
+        """Asks those that it does not know yet, and tells them that `number` rounds are over here.
+
+        Returns:
+            How many rounds the learners among them have behind them.
+        """
+        if ctx.now() < self._look_s:
+            return {}
+        alive = [(peer.id.name, peer.id.epoch) for peer in ctx.peers.alive() if QUERY in peer.answers]
+        self._look_s = ctx.now() + LOOK_EACH_S * len(alive)
+        there = [peer for peer in alive if peer[0] != ctx.me]
+        strangers = [peer for peer in there if peer not in self._ours]
+        states = await asyncio.gather(*(self._ask(name, number, ctx) for name, _ in strangers))
+        rounds: dict[str, int] = {}
+        for peer, state in zip(strangers, states, strict=True):
+            if state is None:
+                continue
+            if state.run != self._run:
+                self._ours[peer] = False
+                if state.federation == self._federation:
+                    self._leave_out(
+                        peer[0], "its model has other shapes, or it learns for another number of rounds", ctx
+                    )
+            elif self._admit(peer, state.identity if state.HasField("identity") else None, ctx):
+                rounds[peer[0]] = state.round
+                self.begun |= state.begun
+        for name, _ in self._there.difference(there):
+            if name not in dict(there):
+                self._identities.pop(name, None)
+                self._conflicts.pop(name, None)
+        self._there = set(there)
+        self._ours = {peer: self._ours[peer] for peer in there if peer in self._ours}
+        self.names = frozenset(name for (name, _), ours in self._ours.items() if ours)
+        if self.names - self.seen:
+            self.seen |= self.names
+            self.changed_s = ctx.now()
+        return rounds
+
+    async def gather(self, enough: int, ctx: Context) -> None:
+        """Waits until so many learners have come, this one included, and no more do; or until one has begun.
+
+        Raises:
+            TooFewReplies: they have not come within ten minutes.
+            ConfigurationError: they have not come within ten seconds, and another experiment uses the name.
+        """
+        since_s, warned = ctx.now(), False
+        while not (self.begun and self.names):
+            now = ctx.now()
+            if len(self.seen) + 1 >= enough and now - max(since_s, self.changed_s) >= QUIET_S:
+                self.begun = True
+                return
+            if now - since_s >= WARN_S and self._conflicts and len(self.seen) + 1 < enough:
+                name, difference = min(self._conflicts.items())
+                raise ConfigurationError(
+                    f"The learner {name!r} of the federation {self._federation!r} runs another experiment: "
+                    f"{difference}. Run the same program everywhere, stop the learners of the other experiment, or "
+                    "pass another name= to Gossip."
+                )
+            if now - since_s >= WARN_S and not warned:
+                warned = True
+                ctx.log.warning("waits for other learners", federation=self._federation, there=len(self.names) + 1)
+            if now - since_s >= WAIT_S:
+                raise TooFewReplies(
+                    f"federation {self._federation!r}: {len(self.seen) + 1} of {enough} learners came in {WAIT_S:g} s: "
+                    "start them, beside Membership, or use a lower enough="
+                )
+            await asyncio.sleep(LOOK_S)
+
+    def met(self, query: LearnerStateQuery, ctx: Context) -> bool:
+        """Another learner has asked. Returns whether it learns in this run."""
+        peer = ctx.sender, ctx.sender_epoch
+        if query.run != self._run:
+            return False
+        if query.HasField("identity"):
+            ours = self._admit(peer, query.identity, ctx)
+        else:  # a request for the model, or the introduction of a peer of version 0.1
+            ours = query.model or self._admit(peer, None, ctx)
+        self.begun |= ours and query.round > 0
+        return ours
+
+    def _admit(self, peer: tuple[str, int], other: GossipIdentity | None, ctx: Context) -> bool:
+        """Decide whether a peer with the same run id belongs to this experiment."""
+        name = peer[0]
+        difference = "" if other is None else self._identity.difference(other, self.begun)
+        self._ours[peer] = not difference
+        if difference:
+            if self._conflicts.get(name) != difference:
+                self._leave_out(name, difference, ctx)
+            self._conflicts[name] = difference
+            return False
+        self._conflicts.pop(name, None)
+        if other is not None:
+            self._identities[name] = other
+        for warning in self._identity.accept(other):
+            if warning not in self._warned:
+                self._warned.add(warning)
+                ctx.log.warning(warning, federation=self._federation, learner=name)
+        return True
+
+    def _leave_out(self, name: str, why: str, ctx: Context) -> None:
+        ctx.log.warning(f"a learner of this federation is left out: {why}", federation=self._federation, learner=name)
+
+    async def _ask(self, name: str, number: int, ctx: Context) -> LearnerState | None:
+        query = LearnerStateQuery(run=self._run, round=number, identity=self._identity.message(self.begun))
+        try:
+            return await ctx.request(query, LearnerState, to=name, timeout_s=ASK_S)
+        except AgentBusError:  # it starts, or has just died
+            return None

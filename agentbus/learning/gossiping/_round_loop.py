@@ -1,0 +1,309 @@
+"""The rounds of one learner: it trains, sends its share, waits for those of its neighbours, and takes the mean."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from ...agents._context import Context
+from ...errors import AgentBusError, AgentStopped, said
+from ...messaging._large_send import SLOWEST
+from .._layout import Layout
+from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
+from .._weights import Array, Vector
+from . import _frozen_arrays
+from ._codec import (
+    LearnerState,
+    LearnerStateQuery,
+    ModelOrigin,
+    ModelShare,
+    from_share,
+    from_vector,
+    run_id,
+    to_model,
+    to_share,
+)
+from ._identity import Identity
+from ._local_training import Trained, Training, Trains
+from ._neighbours import Neighbours
+from ._peer_discovery import Meeting
+from ._push_sum import Mixing, Share, mean
+from ._share_sender import Outbox
+from ._shared_model import OTHER_FROZEN, SharedModel
+from ._topologies import Graph
+
+PATIENCE_S = 1.0
+"""Seconds for which a learner waits for its neighbours in a round, at most. Twice the time of its own training is
+added, and a second for each MiB of the model."""
+FETCH_S = 5.0
+"""Seconds that a neighbour's model may take. A second is added for each MiB of the model."""
+LOOK_S = 0.1
+"""Seconds after which a waiting learner looks again who is there."""
+KEPT = 1_000
+"""Rounds that are remembered."""
+
+
+class Task(NamedTuple):
+    """What a learner is to do: see the arguments of `Gossip`."""
+
+    learner: Trains
+    start: list[Array]
+    graph: Graph
+    rounds: int
+    federation: str
+    enough: int
+    plan: Mapping[str, Any]
+    layout: Layout
+    hashes: Sequence[int]
+
+
+class Course:
+    """One learner's rounds.
+
+    Args:
+        task: what it does.
+        me: its name.
+
+    Attributes:
+        final: the model after the last round.
+        error: why it gave up.
+        done: the last rounds.
+        news: set, and replaced by another event, when one of these has changed.
+        meeting: the other learners.
+    """
+
+    def __init__(self, task: Task, me: str) -> None:
+        self._shared = SharedModel(task.layout, task.start, task.hashes)
+        self._identity = Identity(task.plan, self._shared)
+        self.final: Vector | None = None if task.rounds else self._shared.like
+        self.error: AgentBusError | None = None
+        self.done: deque[Done] = deque(maxlen=KEPT)
+        self.news = asyncio.Event()
+        self._task = task
+        self._me = me
+        self._run = run_id(task.federation, task.rounds, task.layout.forms)
+        self.meeting = Meeting(task.federation, self._run, self._identity)
+        self._mixing = Mixing(self._shared.like)
+        self._near = Neighbours(me, task.graph)
+        self._training = Training(task.learner, self._shared, task.plan)
+        self._outbox = Outbox()
+        self._heard = asyncio.Event()
+        self._refused: dict[str, str] = {}  # in this round
+        self._warned: set[str] = set()
+
+    @property
+    def number(self) -> int:
+        """How many rounds are over."""
+        return self._mixing.number if self.final is None else self._task.rounds
+
+    @property
+    def model(self) -> Vector:
+        """The shared weights after them."""
+        return self._shared.current(self._mixing.model if self.final is None else self.final)
+
+    @property
+    def weights(self) -> list[Array]:
+        """A copy of the whole model."""
+        return self._shared.copy_weights(self.model)
+
+    @property
+    def over(self) -> bool:
+        """Whether there is nothing more to learn."""
+        return self.final is not None or self.error is not None
+
+    # -- what others say and ask ---------------------------------------------------------------------------------------
+
+    async def look_around(self, ctx: Context) -> None:
+        """Finds out which learners are there."""
+        for name, number in (await self.meeting.look(self.number, ctx)).items():
+            self._near.hear(name, number, self.number + 1)
+
+    def state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
+        """How far this learner is, and its model for those that have fewer rounds behind them."""
+        if query.HasField("chunk"):
+            return LearnerState(
+                chunk=_frozen_arrays.chunk(self._shared, query.chunk) if query.run == self._run else b""
+            )
+        if self.meeting.met(query, ctx):
+            self._near.hear(ctx.sender, query.round, self.number + 1)
+        model = from_vector(self.model) if query.model and self.number > query.round else b""
+        begun, name = self.meeting.begun, self._task.federation
+        return LearnerState(
+            federation=name,
+            run=self._run,
+            begun=begun,
+            round=self.number,
+            model=model,
+            origin=self._origin(),
+            identity=self._identity.message(begun) if query.HasField("identity") else None,
+        )
+
+    def hear(self, message: ModelShare, ctx: Context) -> None:
+        """Takes what another learner has trained."""
+        if message.run != self._run or not 0 < message.round <= self._task.rounds:
+            self._refuse(ctx.sender, REFUSED, ctx)
+            return
+        if self._is_foreign(message):
+            return
+        self.meeting.begun = True
+        self._near.hear(ctx.sender, message.round, self.number + 1)
+        try:
+            if message.last:
+                if self.number + 1 < self._task.rounds:
+                    self._end(self._decode(message))
+            elif message.mass or message.model:
+                data = self._shared.receive(message.model, message.origin)
+                self._mixing.take(ctx.sender, to_share(message, self._shared.like, data))
+        except ValueError as error:
+            self._refuse(ctx.sender, str(error), ctx)
+        self._heard.set()
+
+    def _origin(self) -> ModelOrigin:
+        return self._shared.origin(self._identity.plan)
+
+    def _is_foreign(self, message: ModelShare | LearnerState) -> bool:
+        """Whether a message comes from another experiment, whose learner has not noticed a restart here."""
+        return message.HasField("origin") and message.origin.plan not in self._identity.plans
+
+    def _decode(self, message: ModelShare | LearnerState) -> Vector:
+        data = self._shared.receive(message.model, message.origin)
+        return to_model(data, self._shared.like)
+
+    def _refuse(self, sender: str, why: str, ctx: Context) -> None:
+        if why == OTHER_FROZEN and not self._identity.settled:
+            return  # this learner is about to fetch the frozen arrays
+        self._refused[sender] = REFUSED if why == OTHER_FROZEN else why
+        if sender not in self._warned:
+            self._warned.add(sender)
+            ctx.log.warning("a model was left out; the next ones will be without a word", learner=sender, why=why)
+
+    # -- rounds --------------------------------------------------------------------------------------------------------
+
+    async def run(self, ctx: Context) -> None:
+        """Learns until there is nothing more to learn."""
+        try:
+            if not self.over:
+                await self.meeting.gather(self._task.enough, ctx)
+                await _frozen_arrays.agree(self._shared, self.meeting.identities, self._run, ctx)
+            self._identity.settled = True
+            while not self.over:
+                await self._round(ctx)
+        except AgentBusError as error:
+            self.error = error
+        except Exception as error:  # of a graph that the user wrote, say
+            ctx.log.error("learning has failed", why=said(error), exc_info=error)
+            self.error = AgentStopped(f"learning has failed: {type(error).__name__}: {said(error)}")
+            self.error.__cause__ = error
+        self._tell()
+        if self.final is not None:  # those that are late may find nobody when they look up
+            model = from_vector(self.model)
+            last = ModelShare(run=self._run, round=self._task.rounds, model=model, last=True, origin=self._origin())
+            self._outbox.send(last, self._near.all - self._near.timely, ctx)
+
+    async def close(self) -> None:
+        """The learner's node stops."""
+        await self._outbox.close()
+
+    async def _round(self, ctx: Context) -> None:
+        mixing, near, shared = self._mixing, self._near, self._shared
+        if not ctx.transport.connected:  # else it would learn alone until the broker is back
+            await asyncio.sleep(LOOK_S)
+            return
+        near.meet(self.meeting.names)
+        if not near.connected and self._me not in self._warned:
+            self._warned.add(self._me)
+            ctx.log.warning("the graph is not connected: some learners never hear of others", learners=near.names)
+        if ahead := near.ahead(mixing.number + bool(mixing.number)):
+            await self._catch_up(ahead, ctx)
+        before, number, began_s = mixing.model, mixing.number, ctx.now()
+        if self.over:
+            return
+        trained = await self._training.train(before, number + 1, lambda: self.over, ctx)
+        patience_s = PATIENCE_S + 3.0 * (ctx.now() - began_s) + before.nbytes / SLOWEST
+        model = trained.model
+        if not self.over and (ahead := near.ahead(number + 1 + bool(number))) and await self._catch_up(ahead, ctx):
+            change = shared.current(model) - shared.current(before)
+            model = shared.extrapolate(self.model, change / change.dtype.type(1 + mixing.number - number))
+        if self.over:
+            return
+        own = await self._share(model, patience_s, ctx)
+        await self._wait(own.number, began_s, patience_s, ctx)
+        shares = {name: share._replace(model=shared.current(share.model)) for name, share in mixing.collect().items()}
+        mixed = await ctx.work(mean, own._replace(model=shared.current(own.model)), shares)
+        for name in mixed.not_finite:
+            self._refuse(name, NOT_FINITE, ctx)
+        mixing.end(mixed)
+        near.end(patience_s)
+        self._note(trained, mixed.counted)
+        if mixing.number == self._task.rounds:
+            self._end(mixing.model)
+
+    async def _catch_up(self, ahead: Sequence[str], ctx: Context) -> bool:
+        """Goes on with the newest model of a learner that is ahead. Returns False if none of them gives one."""
+        timeout_s = FETCH_S + self._shared.like.nbytes / SLOWEST
+        for name in ahead[:3]:
+            query = LearnerStateQuery(run=self._run, model=True, round=self.number)
+            try:
+                state = await ctx.request(query, LearnerState, to=name, timeout_s=timeout_s)
+                if state.run != self._run or self._is_foreign(state):
+                    self._near.forget(name)
+                elif self.number < state.round <= self._task.rounds:
+                    self._mixing.join(state.round, self._decode(state))
+                    if state.round == self._task.rounds:
+                        self._end(self._mixing.model)
+                    return True
+            except AgentBusError:  # it has gone or sleeps, and must not hold up the next rounds too
+                self._near.forget(name)
+            except ValueError as error:
+                self._refuse(name, str(error), ctx)
+        return False
+
+    async def _share(self, model: Vector, patience_s: float, ctx: Context) -> Share:
+        """Sends the neighbours their shares; returns this learner's own."""
+        mixing, near = self._mixing, self._near
+        timely = await self._outbox.free(near.timely, patience_s)
+        receivers = near.to & timely
+        mixing.model = self._shared.current(mixing.model)
+        own = mixing.divide(self._shared.current(model), len(receivers), near.mass, self._shared.extrapolate)
+        self._outbox.send(from_share(self._run, own, self._origin()), receivers, ctx)
+        progress = ModelShare(run=self._run, round=own.number, origin=ModelOrigin(plan=self._identity.plan))
+        self._outbox.send(progress, near.all - receivers, ctx)
+        return own
+
+    async def _wait(self, number: int, began_s: float, patience_s: float, ctx: Context) -> None:
+        """Waits until the neighbours have trained for this round, or are late."""
+        while not self.over:
+            left_s = self._near.give_up(number, self.meeting.names, ctx.now() - began_s, patience_s)
+            if left_s is None:
+                return
+            self._heard.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(left_s, LOOK_S)):
+                    await self._heard.wait()
+
+    # -- what is told --------------------------------------------------------------------------------------------------
+
+    def _note(self, trained: Trained, counted: Sequence[str]) -> None:
+        there, silent = self.meeting.names, self._near.sources - set(counted)
+        left_out = {name: self._refused.get(name, LATE if name in there else DIED) for name in sorted(silent)}
+        if trained.fault:
+            left_out[self._me] = trained.fault
+        names = sorted({*counted} if trained.fault else {*counted, self._me})
+        details = {self._me: trained.detail} if trained.detail else {}
+        number, self._refused = self._mixing.number, {}
+        self.done.append(
+            Done(number=number, counted=tuple(names), left_out=left_out, metrics=trained.metrics, details=details)
+        )
+        self._tell()
+
+    def _end(self, final: Vector) -> None:
+        if self.final is None:
+            self.final = final
+            self._tell()
+
+    def _tell(self) -> None:
+        news, self.news = self.news, asyncio.Event()
+        news.set()

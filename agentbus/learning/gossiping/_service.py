@@ -1,0 +1,182 @@
+"""The agent `Gossip`: one on each machine that learns."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+from typing import Any, ClassVar
+
+from ..._subjects import check_name
+from ...agents._agent import Agent, is_hosted, present
+from ...agents._context import Context
+from ...agents._decorators import every, lifespan, on, on_start, rpc
+from ...agents._supervision import Supervision
+from ...errors import Closed, ConfigurationError
+from .._layout import Layout, check_finite
+from .._local_model import own_weights
+from .._model import Done
+from .._weights import Array, Weights, arrays
+from ._codec import LearnerState, LearnerStateQuery, ModelShare
+from ._local_training import Trains
+from ._round_loop import LOOK_S, Course, Task
+from ._shared_model import check_size, hash_array
+from ._topologies import Graph, exponential
+
+
+class Gossip(Agent):
+    """Trains one model among learners that send it to one another, without a coordinator.
+
+    Each machine hosts one, beside `agentbus.membership.Membership`, and learns from its own data. In each round it
+    trains, sends the result to its neighbours, and takes the mean of theirs and its own. All learners count the same,
+    whatever their number of examples. One that comes late, was restarted or overtaken goes on with the newest model of
+    another. When it has finished, it still gives its model to others, until its node stops.
+
+    Args:
+        learner: trains the model, by its `fit`.
+        start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays do not travel, and
+            the other arrays may have up to 64 MiB.
+        graph: who sends to whom: `exponential()` unless given, or `ring()`, `complete()`, `links(...)`.
+        rounds: how many; the same on each machine.
+        name: the name of the training; the learner's `federation` unless given.
+        enough: how many learners must have come before it begins, this one included.
+        plan: what `fit` is told, as ``plan["epochs"]``, which is 1 unless given. A learner can join a run that has
+            started only with one of the plans with which the run started.
+
+    Raises:
+        ConfigurationError: an argument can't work, or the learner `requires` privacy.
+    """
+
+    named_after_node: ClassVar[bool] = True
+    supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+
+    def __init__(
+        self,
+        learner: Trains,
+        start: Weights,
+        *,
+        graph: Graph | None = None,
+        rounds: int,
+        name: str | None = None,
+        enough: int = 2,
+        **plan: Any,
+    ) -> None:
+        if isinstance(learner, type) or not callable(getattr(learner, "fit", None)):
+            raise ConfigurationError(f"Gossip({learner!r}, ...): use a Learner, such as Digits(x, y)")
+        for what, value, least in (("rounds", rounds, 0), ("enough", enough, 1)):
+            if isinstance(value, bool) or not isinstance(value, int) or value < least:  # pyright: ignore[reportUnnecessaryIsInstance]
+                raise ConfigurationError(f"{what}={value!r}: use a whole number from {least}")
+        if graph is not None and not callable(graph):  # pyright: ignore[reportUnnecessaryComparison]
+            raise ConfigurationError(f"graph={graph!r}: use exponential(), or links(...) for your own")
+        if getattr(learner, "requires", None):
+            raise ConfigurationError(
+                f"{type(learner).__name__} requires privacy, but Gossip sends each model to the neighbours in the "
+                "clear. Use a Federation with privacy=."
+            )
+        first = [each.copy() for each in arrays(start, "start")]
+        check_finite(start)
+        layout = _layout(start, learner)
+        check_size(layout.vector(first), layout)
+        federation = check_name(learner.federation if name is None else name, "federation")
+        plan, hashes = {"epochs": 1, **plan}, [hash_array(each) for each in first]
+        self._task = Task(learner, first, graph or exponential(), rounds, federation, enough, plan, layout, hashes)
+        self._course: Course | None = None
+
+    # -- for the application -------------------------------------------------------------------------------------------
+
+    @property
+    def weights(self) -> list[Array]:
+        """The present weights: those of the last round, or of the start."""
+        now = self._now()
+        if now._course is None:
+            return now._task.layout.label(each.copy() for each in now._task.start)
+        return now._course.weights
+
+    async def finished(self) -> list[Array]:
+        """Waits for the last round; returns the weights. May be called before the node starts.
+
+        Raises:
+            Closed: the node was stopped before; `weights` has what was learned.
+            TooFewReplies: not `enough` learners came within ten minutes.
+            ConfigurationError: not `enough` learners came within ten seconds, and another experiment uses the name.
+            AgentStopped: learning has failed, `fit` several times in a row say; the last failure is the cause.
+        """
+        async for _ in self.progress():
+            pass
+        return self.weights
+
+    async def progress(self) -> AsyncGenerator[Done]:
+        """Each round when it is over here, from the first; after more than 1,000, from the oldest that is still known.
+
+        `Done.counted` has the learners whose models are in the new one, `Done.metrics` the numbers of this learner's
+        own training. Ends after the last round, and raises what `finished` does.
+        """
+        last, hosted = 0, False
+        while True:
+            now = self._now()
+            course, running = now._course, is_hosted(now)
+            news = asyncio.Event() if course is None else course.news
+            if course is not None:
+                for done in [done for done in course.done if done.number > last]:
+                    last = done.number
+                    yield done
+                if course.error is not None:
+                    raise course.error
+                if course.final is not None:
+                    return
+            if not running and (hosted or course is not None):
+                text = f"federation {now._task.federation!r}: the node was stopped before the last round"
+                raise Closed(f"{text}: `weights` has what was learned")
+            hosted = running
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_S):
+                    await news.wait()
+
+    # -- behaviors -----------------------------------------------------------------------------------------------------
+
+    @on_start
+    async def begin(self, ctx: Context) -> None:
+        """Begins with the first weights."""
+        self._course = Course(self._task, ctx.me)
+
+    @lifespan
+    async def learn(self, ctx: Context) -> None:
+        """Learns, and then stays to give its model to others."""
+        course = self._running()
+        try:
+            await course.run(ctx)
+            await asyncio.Event().wait()
+        finally:
+            await course.close()
+
+    @every(0.25, immediately=True)
+    async def look_around(self, ctx: Context) -> None:
+        """Finds out which learners are there."""
+        await self._running().look_around(ctx)
+
+    @on(ModelShare, mailbox_bytes=1 << 30)
+    async def hear(self, message: ModelShare, ctx: Context) -> None:
+        """Takes what another learner has trained."""
+        self._running().hear(message, ctx)
+
+    @rpc(LearnerStateQuery, LearnerState)
+    async def tell_state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
+        """Says how far this learner is, and gives its model to those that are behind."""
+        return self._running().state(query, ctx)
+
+    def _now(self) -> Gossip:
+        """The instance that runs: a restart elsewhere may have made another one."""
+        now = present(self)
+        assert isinstance(now, Gossip)
+        return now
+
+    def _running(self) -> Course:
+        assert self._course is not None  # `begin` runs first
+        return self._course
+
+
+def _layout(start: Weights, learner: Trains) -> Layout:
+    """Describe the model. A plain list takes the names and kinds of the learner's own model."""
+    layout = Layout.of(start)
+    own = None if layout.names else own_weights(learner)
+    return layout if own is None else layout.adopt(Layout.of(own))

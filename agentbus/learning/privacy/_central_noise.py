@@ -1,0 +1,127 @@
+"""Differential privacy for learners: the published models reveal little about whether a certain learner took part.
+
+`noise` protects the whole participation of one learner, with all its examples and in all rounds, from everyone who
+receives the models. `epsilon` measures that protection. With few learners the noise drowns what they have learned, and
+`agentbus.learning.privacy._local_noise` is the better choice because it protects single examples.
+
+The protection has these limits:
+
+* The coordinator sees each update, unless `masks` or `homomorphic` hides the updates.
+* Learners report metrics and evaluations without noise.
+* For anyone who knows which learners a round drew, from `Done.counted` say, `epsilon` is the one for ``sample=1``.
+* The analysis ignores the rounding of floating-point numbers (Mironov 2012, "On Significance of the Least Significant
+  Bits for Differential Privacy").
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from math import inf
+from typing import ClassVar
+
+import numpy as np
+
+from ..._validation import count, number, shown
+from ...errors import ConfigurationError
+from .._aggregation_rules import Combined
+from .._weights import Vector
+from ._epsilon import epsilon
+from ._secure_random import normal
+
+
+def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, learners: int | None = None) -> Noise:
+    """A rule that shortens each learner's change to `clip`, adds the changes up, and adds Gaussian noise to the sum.
+
+    McMahan et al. 2018, "Learning Differentially Private Recurrent Language Models" (DP-FedAvg).
+
+    Args:
+        sigma: the noise's standard deviation in each weight, as a multiple of `clip`; 0 adds none and protects nobody.
+        clip: the greatest Euclidean length of a learner's change, in units of the weights; above 0.
+        seed: makes the noise repeatable, for tests; anyone who knows the seed can subtract the noise. Without a seed,
+            the noise comes from the operating system's cryptographically secure generator.
+        learners: the sum is divided by this number times the federation's `sample`, however many learners answer. The
+            default is the number of learners in the first round.
+
+    Raises:
+        ConfigurationError: an argument is out of its range.
+    """
+    sigma, clip = number("noise: sigma", sigma), number("noise: clip", clip)
+    if not 0 <= sigma < inf:
+        raise ConfigurationError(f"noise(sigma={shown(sigma)}): use a number from 0")
+    if not 0 < clip < inf:
+        raise ConfigurationError(f"noise(clip={shown(clip)}): use a number above 0")
+    if learners is not None and (learners := count("noise: learners", learners)) < 1:
+        raise ConfigurationError(f"noise(learners={learners}) is too small. Use the number of learners, from 1.")
+    generator = None if seed is None else np.random.default_rng(seed)
+    return Noise(sigma, clip, generator, learners=learners, seed=seed)
+
+
+def clip_change(change: Vector, clip: float) -> Vector:
+    """Return a finite change as float64, shortened to the Euclidean length `clip` if it is longer."""
+    wide = change.astype(np.float64)
+    largest = max(float(wide.max(initial=0.0)), -float(wide.min(initial=0.0)))
+    if largest:
+        unit = wide / largest  # its squares cannot overflow
+        length = float(np.linalg.norm(unit))
+        if length > clip / largest:
+            return np.multiply(unit, clip / length, out=unit)
+    return wide
+
+
+@dataclass(frozen=True, slots=True)
+class Noise:
+    """The rule that `noise` makes.
+
+    Attributes:
+        sigma: the noise's standard deviation, as a multiple of `clip`.
+        clip: the greatest length of a change.
+        generator: the source of repeatable noise; None stands for the secure generator.
+        learners: see `noise`.
+        seed: see `noise`.
+        expected: how many learners a round draws on average; the sum is divided by it. 0: by those that answered.
+    """
+
+    sigma: float
+    clip: float
+    generator: np.random.Generator | None = field(repr=False, compare=False)
+    expected: float = 0.0
+    learners: int | None = None
+    seed: int | None = field(default=None, repr=False, compare=False)
+
+    single = True
+    poisson: ClassVar[bool] = True
+    """Learners must be drawn independently, each with the same probability; a round may so have none."""
+
+    def expecting(self, learners: float) -> Noise:
+        """The same rule for a round that draws this many learners on average: their number times `sample`."""
+        return replace(self, expected=learners)
+
+    def resumed(self, releases: int) -> Noise:
+        """Return the rule for a run that has released so many models. A seeded run must not repeat their noise."""
+        if self.seed is None or not releases:
+            return self
+        return replace(self, generator=np.random.default_rng(np.random.SeedSequence(self.seed, spawn_key=[releases])))
+
+    def add_to_sum(self, total: Vector, at: Vector) -> Vector:
+        """Return the new weights, given the sum of the learners' clipped changes and the weights of the round."""
+        new = normal(self.sigma * self.clip, (at.size,), self.generator)
+        new += total
+        new /= self.expected or 1.0
+        new += at
+        return new
+
+    def __call__(self, updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Combined:
+        """The new weights. Each learner counts alike, whatever its samples; without updates there is noise alone."""
+        total = np.zeros(at.size)
+        for update in updates:
+            total += clip_change(np.subtract(update, at, dtype=np.float64), self.clip)
+        return Combined(self.expecting(self.expected or max(len(updates), 1)).add_to_sum(total, at))
+
+    def epsilon(self, *, rounds: int, sample: float = 1.0, delta: float = 1e-5) -> float:
+        """The epsilon of a learner after this many rounds: see `agentbus.learning.privacy._epsilon.epsilon`.
+
+        Learners that drop out do not change it: one that is not there adds nothing to the sum, one that is adds `clip`
+        at most, and the noise is the same.
+        """
+        return epsilon(sample=sample, sigma=self.sigma, rounds=rounds, delta=delta)

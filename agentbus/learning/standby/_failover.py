@@ -1,0 +1,376 @@
+"""The post of a federation's coordinator: one has it at a time, and leaves its work to the next."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import count
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from ..._subjects import check_name
+from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
+from ...storage import Bucket
+from ...transports.stream_values import default
+from .._weights import Weights, pack
+from ..privacy._account import Account, latest
+from ._codec import encode
+from ._election import CONFIG, Turn
+from ._large_weights import Numbers
+from ._model import Record, Relation, Saved, record_of, saved_of
+from ._run_store import RETRY_S, Records
+
+if TYPE_CHECKING:
+    from ...runtime._node import Node
+
+BUCKET = "checkpoints"
+"""The bucket, which each realm has; agents may write the keys below their own name."""
+BUCKET_BYTES = default(256 << 20)
+HEAD_BYTES = 16 << 10
+"""Room for what stands beside the numbers in a record."""
+RENEWALS = 3
+"""A coordinator that misses so many renewals of its lease is listed as interrupted."""
+OPEN_ATTEMPTS = 3
+"""How often the bucket is opened if the broker does not reply, as during its restart."""
+NEVER = 1 << 62
+"""A revision that no key has."""
+_numbers = count(1)
+
+
+async def open_bucket(node: Node) -> Bucket:
+    """Open the bucket that holds the saved runs of a realm."""
+    return await Bucket.open(node.transport, BUCKET, realm=node.subjects.realm, max_bytes=BUCKET_BYTES)
+
+
+class Post:
+    """The post of one federation's coordinator. Use it with ``async with``, several times if you like: it remembers the
+    runs that it has seen, so that a second run here is the second one elsewhere, too.
+
+    Args:
+        node: the coordinator's; it must run when the post is entered. In a realm of identities it must be enrolled for
+            an agent of the federation's name.
+        name: the federation's.
+
+    Attributes:
+        record: the record that `take` has found or claimed.
+    """
+
+    def __init__(self, node: Node, name: str) -> None:
+        self._node = node
+        self._name = check_name(name, "federation")
+        self._me = f"{node.name}/{next(_numbers)}"
+        self._seen: int | None = None  # the last run that is over for this coordinator
+        self._run = 0
+        self._turn: Turn | None = None
+        self._next: Saved | None = None
+        self._saving: asyncio.Task[None] | None = None
+        self._relate: Callable[[Record], Relation] = lambda _: Relation.SAME
+        self._check: Callable[[Record], None] = lambda _: None
+        self.record = Record()
+
+    def again(self) -> Post:
+        """A new post for the next run here; this one may not be left yet."""
+        post = Post(self._node, self._name)
+        post._seen = self._seen
+        return post
+
+    async def __aenter__(self) -> Self:
+        """Opens the storage, as soon as there is a link. Raises `StorageFailed`."""
+        node, under = self._node, f"{self._name}.learning"
+        self._bucket = await self._opened()
+        self._records = Records(self._bucket, under, node.log)
+        self._accounts = Records(self._bucket, f"{under}.account", node.log)
+        self._frozen = Records(self._bucket, f"{under}.frozen", node.log)
+        self._large = Numbers(node, self._bucket, f"{under}.waits", self._me)
+        self._lease = f"{under}.lease"
+        return self
+
+    async def _opened(self) -> Bucket:
+        failures = 0
+        while True:
+            try:
+                return await open_bucket(self._node)
+            except NotConnected:
+                pass
+            except StorageFailed as error:
+                failures += 1
+                if failures == OPEN_ATTEMPTS or not error.retryable:
+                    raise
+            await asyncio.sleep(RETRY_S)
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Lets the next coordinator take over. Without an error, what `save` writes in the background is saved before;
+        raises as `save`."""
+        try:
+            if kind in (None, GeneratorExit) and self._saving is not None:  # the latter: a loop over rounds was left
+                await self._saving
+        finally:
+            await self._leave()
+
+    async def _leave(self) -> None:
+        saving, turn = self._saving, self._turn
+        self._saving = self._turn = self._next = None
+        try:
+            if saving is not None:
+                saving.cancel()
+                await asyncio.gather(saving, return_exceptions=True)
+        finally:
+            if turn is not None:
+                await turn.end()
+            await self._large.end()
+
+    # -- beginning -------------------------------------------------------------------------------------------------
+
+    async def take(
+        self, relate: Callable[[Record], Relation] | None = None, check: Callable[[Record], None] | None = None
+    ) -> Saved | None:
+        """Waits while another coordinator works. Call it again after a `Conflict`.
+
+        Args:
+            relate: is called with each record before the record is used or claimed, and may raise an error. For a
+                record of a later call, `take` returns the weights without waiting.
+            check: is called with the newest record while another coordinator is at work, and may raise an error.
+
+        Returns:
+            None: begin a new run. With `finished`: the run that this coordinator has waited for is over. Else: go on
+            after that round.
+
+        Raises:
+            Unauthorized: the node may not write what is kept of this federation.
+            ContentNotFound: the weights are on a machine that is not there.
+            StorageFull, CheckpointInvalid.
+        """
+        self._relate, self._check = relate or self._relate, check or self._check
+        await self._leave()
+        await self._check_permission()
+        records = await self._records.read()
+        if self._seen is None:
+            newest = records[-1] if records else Record(finished=True)
+            self._seen = newest.run if newest.finished else newest.run - 1
+        ended = self._ended(records)
+        if ended is None:
+            self._turn = Turn(self._node, self._bucket, self._lease, self._me)
+            ended = await self._turn.come(self._look) or await self._claim(self._turn.token)
+        self.record = ended
+        try:
+            found = await self._restored(ended)
+        except Conflict:  # another one that stood by was sooner
+            return await self.take()
+        if self._relate(self.record) is Relation.LATER:
+            await self._leave()
+        elif found is not None and found.finished:
+            self._seen = ended.run
+            await self._leave()
+        await self._large.end()
+        return found
+
+    async def _check_permission(self) -> None:
+        try:
+            await self._records.patiently(lambda: self._bucket.update(self._lease, b"", NEVER))
+        except Conflict:
+            return
+        except Unauthorized as error:
+            raise Unauthorized(
+                f"node {self._node.name!r} may not coordinate the federation {self._name!r}: enroll it for an agent of"
+                f" that name, by `agentbus identity enroll ... --agent {self._name}`"
+            ) from error
+
+    def _ended(self, records: list[Record]) -> Record | None:
+        """The first run that has ended since this coordinator came, or that belongs to a later call."""
+        for record in records:
+            if record.run > (self._seen or 0):
+                relation = self._relate(record)
+                if relation is Relation.LATER or (relation is Relation.SAME and record.finished):
+                    return record
+        return None
+
+    async def _look(self) -> Record | None:
+        records = await self._records.read()
+        ended = self._ended(records)
+        if records:
+            if ended is None and self._turn is not None and self._turn.contested:
+                self._check(records[-1])
+            self._large.ahead(ended or records[-1])
+        return ended
+
+    async def _claim(self, token: int) -> Record:
+        """Has every write of a former coordinator refused. Returns what it has left, or the record of a new run."""
+        while True:
+            records = await self._records.read()
+            if (ended := self._ended(records)) is not None:
+                return ended
+            newest = records[-1] if records else Record(finished=True)
+            mine = replace(Record(run=newest.run + 1) if newest.finished else newest, token=token)
+            try:
+                await self._large.drop(await self._records.write(mine))
+            except Conflict:  # it has just saved another round
+                continue
+            self._run = mine.run
+            return mine
+
+    async def _restored(self, record: Record) -> Saved | None:
+        if (not record.number and not record.forms) or self._relate(record) is Relation.UNRELATED:
+            return None
+        try:
+            data = await self._records.patiently(lambda: self._large.get(record))
+        except ContentNotFound as error:
+            record = self.record = await self._go_back(record, error)
+            data = await self._large.get(record)
+        if not record.finished and self._relate(record) is not Relation.LATER:
+            await self._large.keep(record)
+        return saved_of(record, data)
+
+    async def _go_back(self, record: Record, error: ContentNotFound) -> Record:
+        """Takes up an earlier round, which this store has, when the newest weights are lost with their machine."""
+        copy, turn = self._large.copy, self._turn
+        if turn is None or (copy.run, copy.training) != (record.run, record.training):
+            error.add_note(
+                f"It has the weights of the federation {self._name!r} after round {record.number}. Start a node on the"
+                " machine that has saved them."
+            )
+            raise error
+        mine = replace(copy, token=await turn.held())
+        await self._records.write(mine)
+        self._run = mine.run
+        return mine
+
+    async def reopen(self) -> None:
+        """Wait for the lease and claim `record` as unfinished, so that its lost weights can be replaced.
+
+        Raises:
+            Conflict: another coordinator has changed the record meanwhile.
+        """
+        self._turn = self._turn or Turn(self._node, self._bucket, self._lease, self._me)
+        await self._records.write(replace(self.record, token=await self._turn.held(), finished=False))
+        self._run = self.record.run
+
+    async def give_up(self) -> Record | None:
+        """Erase the saved run, and return its last record with the complete account. None means that there was no run.
+
+        Raises:
+            Busy: a coordinator is at work.
+            Unauthorized: as for `take`.
+        """
+        await self._leave()
+        await self._check_permission()
+        turn = self._turn = Turn(self._node, self._bucket, self._lease, self._me)
+        if (holder := await turn.unless_held()) is not None:
+            raise Busy(
+                f"The run of the federation {self._name!r} cannot be given up, because a coordinator on the node "
+                f"{holder.node!r} is at work. Stop that coordinator and its stand-bys first."
+            )
+        found = await self.newest()
+        if found is not None:
+            # The blank record takes the same slot, so that a coordinator that was only paused cannot write again.
+            await self._large.drop(await self._records.write(Record(run=found.run, token=turn.token)))
+            for records in (self._accounts, self._frozen):
+                if await records.read():
+                    await self._large.drop(await records.write(Record(run=1, token=turn.token)))
+        await self._leave()
+        return found
+
+    async def newest(self) -> Record | None:
+        """Return the newest record with the complete account, or None if no run is saved."""
+        records = await self._records.read()
+        if not records or not (records[-1].number or records[-1].identity):
+            return None
+        record = records[-1]
+        return replace(record, account=record.account and await self.account(record.account))
+
+    async def is_held(self) -> bool:
+        """Return whether a coordinator is at work. A living coordinator renews its lease every second."""
+        first = await self._bucket.get(self._lease)
+        for _ in range(round(RENEWALS * CONFIG.renew_s / RETRY_S)):
+            entry = first and await self._bucket.get(self._lease)
+            if first is None or entry is None or entry.revision != first.revision:
+                return entry is not None
+            await asyncio.sleep(RETRY_S)
+        return False
+
+    # -- the privacy account and the frozen arrays -----------------------------------------------------------------
+
+    async def account(self, known: Account) -> Account:
+        """Return the stored account of the same training, if it is more complete than `known`."""
+        return latest(known.training, [known, *(record.account for record in await self._accounts.read())])
+
+    async def save_account(self, account: Account) -> None:
+        """Store the account. Raises `Conflict` if another coordinator has written it since `account` has read it."""
+        assert self._turn is not None
+        await self._accounts.write(Record(run=1, token=self._turn.token, account=account))
+
+    async def frozen(self) -> Weights:
+        """Return the stored frozen arrays. Raises `ContentNotFound` if they are on a machine that is not there."""
+        for record in await self._frozen.read():
+            return saved_of(record, await self._large.get(record)).weights
+        return []
+
+    async def save_frozen(self, arrays: Weights) -> None:
+        """Store the frozen arrays, which the records of the rounds leave out. Raises as `save`."""
+        assert self._turn is not None
+        saved = Saved(0, arrays)
+        data, content = (pack(arrays), "") if self._fits(saved) else (b"", await self._large.put(saved))
+        await self._frozen.read()
+        record = record_of(saved, run=1, token=self._turn.token, data=data, content=content)
+        await self._large.drop(await self._frozen.write(record))
+
+    # -- working ---------------------------------------------------------------------------------------------------
+
+    async def save(self, saved: Saved) -> None:
+        """Keeps what the next coordinator needs. Large weights are written while the next rounds run; do not change the
+        arrays meanwhile. An error then comes from the next call.
+
+        Raises:
+            Conflict: another coordinator has taken over. `take` waits for it.
+            StorageFull, ContentStoreFull: no room is left.
+        """
+        if self._turn is None:
+            raise ConfigurationError("save: call take() first; only the coordinator at work may save")
+        if self._saving is None and self._fits(saved):
+            await self._write(saved, data=pack(saved.arrays))
+            return
+        if self._saving is not None and self._saving.done():
+            self._saving.result()
+        self._next = saved
+        if self._saving is None or self._saving.done():
+            self._saving = asyncio.create_task(self._save_next(), name=f"{self._name}: save weights")
+
+    def _fits(self, saved: Saved) -> bool:
+        """Whether the numbers fit into the record itself."""
+        room = self._bucket.max_value - HEAD_BYTES - sum(each.nbytes for each in saved.arrays)
+        if 0 <= room < self._bucket.max_value // 2:  # only then can a long identity matter
+            room -= len(encode(record_of(saved, run=0, token=0)))
+        return room >= 0
+
+    async def flush(self) -> None:
+        """Wait until the last call of `save` has been written. Raises as `save`."""
+        if self._saving is not None:
+            await self._saving
+
+    async def finish(self, saved: Saved) -> None:
+        """Ends the run for all that stand by, with these weights. Raises as `save`."""
+        await self.save(replace(saved, finished=True))
+        large = self._saving
+        if large is not None:
+            await large
+        self._seen = self._run
+        await self._leave()
+        if large is not None:
+            await self._large.handed_over()
+
+    async def _save_next(self) -> None:
+        while (saved := self._next) is not None:
+            self._next = None
+            content = await self._large.put(saved)
+            try:
+                await self._write(saved, content=content)
+            except Conflict:
+                await self._large.drop(content)
+                raise
+
+    async def _write(self, saved: Saved, *, data: bytes = b"", content: str = "") -> None:
+        assert self._turn is not None
+        record = record_of(saved, run=self._run, token=self._turn.token, data=data, content=content)
+        await self._large.drop(await self._records.write(record))
