@@ -47,10 +47,10 @@ from agentbus.ledger import (
     Witness,
     verify,
 )
-from agentbus.ledger.codec import write_record
-from agentbus.ledger.merkle import leaf_hash, verify_inclusion
-from agentbus.ledger.notes import cosign
-from agentbus.ledger.tiles import encode_bundle
+from agentbus.ledger._codec import write_record
+from agentbus.ledger._merkle import leaf_hash, verify_inclusion
+from agentbus.ledger._signed_checkpoints import cosign
+from agentbus.ledger._tiles import encode_bundle
 from agentbus.observability.logs import configure
 
 from . import machine

@@ -10,21 +10,21 @@ rewrite it unnoticed. The escrow ledger, which keeps money, is in `agentbus.mark
 
 from __future__ import annotations
 
-from .audit import Report, verify
-from .codec import read_record
-from .config import LedgerConfig
-from .copying import download
-from .folder import Folder
-from .log import Log
-from .machine import Evidence, Outcome
-from .model import Keep, Kind, Record
-from .notes import Checkpoint, Note, is_fork, open_checkpoint
-from .reading import Finding, Reader
-from .rules import Rule, Rules
-from .service import Ledger
-from .signing import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
-from .store import InBucket
-from .witness import Witness
+from ._codec import read_record
+from ._config import LedgerConfig
+from ._download import download
+from ._folder_store import Folder
+from ._log import Log
+from ._machine import Evidence, Outcome
+from ._model import Keep, Kind, Record
+from ._reader import Finding, Reader
+from ._recording_rules import Rule, Rules
+from ._service import Ledger
+from ._signed_checkpoints import Checkpoint, Note, is_fork, open_checkpoint
+from ._signers import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
+from ._store import InBucket
+from ._verification import Report, verify
+from ._witness import Witness
 
 __all__ = [
     "COSIGNATURE",

@@ -11,10 +11,10 @@ import pytest
 
 from agentbus.cli._main import main
 from agentbus.ledger import Ed25519, Key, Kind, Note, Record
-from agentbus.ledger.codec import write_record
-from agentbus.ledger.disk import Disk
-from agentbus.ledger.merkle import leaf_hash, verify_inclusion
-from agentbus.ledger.notes import cosign, open_checkpoint
+from agentbus.ledger._codec import write_record
+from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._merkle import leaf_hash, verify_inclusion
+from agentbus.ledger._signed_checkpoints import cosign, open_checkpoint
 from tests.cli.commands import agentbus, line, running
 from tests.ledger.logs import LOG_KEY, ONE, ONE_KEY, TWO, TWO_KEY, write, written
 

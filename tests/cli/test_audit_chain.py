@@ -14,7 +14,7 @@ from agentbus import Agent, Context, Message, on, rpc
 from agentbus.cli._main import main
 from agentbus.conversations import Ask, Model, Part, Usage, tool
 from agentbus.ledger import Kind, Record, verify
-from agentbus.ledger.codec import write_record
+from agentbus.ledger._codec import write_record
 from agentbus.testing import Simulation
 from tests.ledger.logs import LOG_KEY, write
 from tests.ledger.test_deeds import copied, ledger

@@ -7,7 +7,7 @@ import pytest
 from agentbus.conversations import Ask, Part
 from agentbus.errors import ModelFailed
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
-from agentbus.ledger.intake import Intake
+from agentbus.ledger._record_queue import Intake
 from agentbus.messaging._frames import NO_CAUSE, Cause, Frame
 from agentbus.messaging._serialization import FAILURE_TYPE, LastPart, to_failure
 from agentbus.wire.v1.tools_pb2 import ToolResult

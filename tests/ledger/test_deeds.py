@@ -17,9 +17,9 @@ from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer
 from agentbus.healing._codec import HealingAction
 from agentbus.ledger import InBucket, Kind, Ledger, verify
-from agentbus.ledger.copying import places
-from agentbus.ledger.disk import Disk
-from agentbus.ledger.store import CHECKPOINT
+from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._download import places
+from agentbus.ledger._store import CHECKPOINT
 from agentbus.market import EscrowClient, EscrowLedger
 from agentbus.market.agreements import Acceptance, Approval, Demand, Escrowed, Offer, Ruling, Usage
 from agentbus.market.codec import encode

@@ -8,9 +8,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from agentbus.ledger.machine import MAX_EVIDENCE, Accuse, Cosign, Effect, Offered, Outcome, Refuse, WitnessMachine
-from agentbus.ledger.merkle import consistency_ranges, leaf_hash, range_hash, root_of
-from agentbus.ledger.notes import Checkpoint
+from agentbus.ledger._machine import MAX_EVIDENCE, Accuse, Cosign, Effect, Offered, Outcome, Refuse, WitnessMachine
+from agentbus.ledger._merkle import consistency_ranges, leaf_hash, range_hash, root_of
+from agentbus.ledger._signed_checkpoints import Checkpoint
 
 ORIGIN = "example.org/log"
 

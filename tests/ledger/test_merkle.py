@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.ledger.merkle import (
+from agentbus.ledger._merkle import (
     EMPTY,
     CompactRange,
     consistency_ranges,

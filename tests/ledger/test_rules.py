@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from agentbus.bidding._decision_history import Decisions
 from agentbus.errors import Busy, ConfigurationError, LedgerInvalid, SubjectError
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
-from agentbus.ledger.codec import ROOM, write_record
-from agentbus.ledger.intake import LOSSES, Intake
-from agentbus.ledger.rules import DECISION
+from agentbus.ledger._codec import ROOM, write_record
+from agentbus.ledger._record_queue import LOSSES, Intake
+from agentbus.ledger._recording_rules import DECISION
 from agentbus.messaging._serialization import Frame
 
 SECRET = b"MARKER-of-a-password-MARKER"

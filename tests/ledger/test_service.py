@@ -32,10 +32,10 @@ from agentbus.ledger import (
     read_record,
     verify,
 )
-from agentbus.ledger.codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
-from agentbus.ledger.notes import Checkpoint, cosign, open_checkpoint, sign
-from agentbus.ledger.store import Store
-from agentbus.ledger.tiles import decode_bundle
+from agentbus.ledger._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
+from agentbus.ledger._signed_checkpoints import Checkpoint, cosign, open_checkpoint, sign
+from agentbus.ledger._store import Store
+from agentbus.ledger._tiles import decode_bundle
 from agentbus.runtime import _agent_runner as cell
 from agentbus.testing import Simulation
 from agentbus.transports.transport import Transport

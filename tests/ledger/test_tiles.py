@@ -7,18 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import LedgerInvalid
-from agentbus.ledger.merkle import leaf_hash, root_of
-from agentbus.ledger.tiles import (
-    BUNDLE,
-    Place,
-    Tail,
-    decode_bundle,
-    edge,
-    encode_bundle,
-    hashes_in,
-    place_of,
-    tile_of,
-)
+from agentbus.ledger._merkle import leaf_hash, root_of
+from agentbus.ledger._tiles import BUNDLE, Place, Tail, decode_bundle, edge, encode_bundle, hashes_in, place_of, tile_of
 from tests.ledger.logs import entries
 
 

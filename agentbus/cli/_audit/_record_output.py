@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from agentbus.errors import SchemaMismatch
 from agentbus.ledger import Kind, Record
-from agentbus.ledger.rules import DECISION
+from agentbus.ledger._recording_rules import DECISION
 from agentbus.observability._terminal import json_text, printable
 
 from .._tap._decoding import as_text

@@ -12,8 +12,8 @@ from typing import Any
 
 from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import NOTE, Checkpoint, Key, Note, Reader, Record, Report, open_checkpoint, read_record, verify
-from agentbus.ledger.contents import content_of
-from agentbus.ledger.merkle import leaf_hash, verify_inclusion
+from agentbus.ledger._bounded_reads import content_of
+from agentbus.ledger._merkle import leaf_hash, verify_inclusion
 from agentbus.observability._terminal import shell_word
 
 from .. import _output as output

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from .merkle import verify_consistency
-from .notes import Checkpoint
+from ._merkle import verify_consistency
+from ._signed_checkpoints import Checkpoint
 
 MAX_EVIDENCE = 16
 """Pieces of evidence for each log and outcome. Further ones are refused without being kept, as the first is proof

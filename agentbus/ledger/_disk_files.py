@@ -18,10 +18,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..errors import LedgerInvalid, StorageFailed
-from .contents import content_of
-from .store import JOURNAL, Batch
-from .syncing import syncing_all
-from .tiles import File, decode_bundle, encode_bundle
+from ._bounded_reads import content_of
+from ._store import JOURNAL, Batch
+from ._syncfs import syncing_all
+from ._tiles import File, decode_bundle, encode_bundle
 
 SYNCS = 8
 """Files that are synced at once if `syncfs` can't be used."""

@@ -19,12 +19,12 @@ from ..bidding._decision_history import Decided, job_id
 from ..bidding._decision_history import written as told_decision
 from ..errors import AgentBusError, Busy
 from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame
-from .answers import Answer, Answers
-from .askers import Askers
-from .codec import SPOKEN, join_parts, write_record
-from .model import Keep, Kind, Record
-from .rules import DECISION, Rules
-from .tiles import MAX_ENTRY
+from ._codec import SPOKEN, join_parts, write_record
+from ._model import Keep, Kind, Record
+from ._recording_rules import DECISION, Rules
+from ._request_index import Askers
+from ._streamed_replies import Answer, Answers
+from ._tiles import MAX_ENTRY
 
 LOSSES = "agentbus.lost"
 """The type of a record of kind `lost`."""

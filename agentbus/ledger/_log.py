@@ -14,11 +14,11 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from ..errors import AgentBusError, LedgerInvalid
-from .merkle import EMPTY, Range, consistency_ranges, inclusion_ranges, perfect, range_hash, root_of
-from .notes import Checkpoint, Note, open_checkpoint, sign
-from .signing import Key, Signer, check_key_name
-from .store import CHECKPOINT, Store
-from .tiles import BUNDLE, WIDTH, Place, Tail, decode_bundle, edge, hashes_in, place_of, tile_of
+from ._merkle import EMPTY, Range, consistency_ranges, inclusion_ranges, perfect, range_hash, root_of
+from ._signed_checkpoints import Checkpoint, Note, open_checkpoint, sign
+from ._signers import Key, Signer, check_key_name
+from ._store import CHECKPOINT, Store
+from ._tiles import BUNDLE, WIDTH, Place, Tail, decode_bundle, edge, hashes_in, place_of, tile_of
 
 KEPT_TILES = 256
 """Full tiles that are remembered, for proofs."""

@@ -9,9 +9,9 @@ from functools import lru_cache
 from pathlib import Path
 
 from ..errors import LedgerInvalid
-from .contents import content_of
-from .merkle import HASH_BYTES, Range, consistency_ranges, inclusion_ranges, range_hash, root_of
-from .tiles import BUNDLE, HEIGHT, WIDTH, Place, hashes_in, split_bundle, tile_of
+from ._bounded_reads import content_of
+from ._merkle import HASH_BYTES, Range, consistency_ranges, inclusion_ranges, range_hash, root_of
+from ._tiles import BUNDLE, HEIGHT, WIDTH, Place, hashes_in, split_bundle, tile_of
 
 KEPT_TILES = 64
 KEPT_NODES = 8192

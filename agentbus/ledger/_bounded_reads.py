@@ -7,8 +7,8 @@ import os
 import stat
 from pathlib import Path
 
-from .notes import MAX_NOTE
-from .tiles import MAX_ENTRY, WIDTH
+from ._signed_checkpoints import MAX_NOTE
+from ._tiles import MAX_ENTRY, WIDTH
 
 MAX_FILE = max(MAX_NOTE, WIDTH * (MAX_ENTRY + 2))
 """Bytes of a note, a tile or a bundle."""

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from ..errors import LedgerInvalid
-from .merkle import HASH_BYTES, leaf_hash, root_of
+from ._merkle import HASH_BYTES, leaf_hash, root_of
 
 WIDTH = 256
 """Hashes of a full tile, and records of a full bundle."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .model import Record
+from ._model import Record
 
 KEPT = 8192
 """Requests that are remembered at least, when there were so many."""

@@ -15,14 +15,14 @@ from functools import lru_cache
 from pathlib import Path
 
 from ..errors import LedgerInvalid
-from .comparing import Comparison
-from .contents import content_of
-from .disk import LOCK, TEMPORARY, Disk
-from .notes import Checkpoint, open_checkpoint
-from .reading import ATTEMPTS, Finding, Reader
-from .signing import COSIGNATURE, NOTE, Key
-from .store import CHECKPOINT, JOURNAL, WITNESSED, Batch
-from .tiles import BUNDLE, WIDTH, Place, decode_bundle, place_of
+from ._bounded_reads import content_of
+from ._disk_files import LOCK, TEMPORARY, Disk
+from ._mismatch_diagnosis import Comparison
+from ._reader import ATTEMPTS, Finding, Reader
+from ._signed_checkpoints import Checkpoint, open_checkpoint
+from ._signers import COSIGNATURE, NOTE, Key
+from ._store import CHECKPOINT, JOURNAL, WITNESSED, Batch
+from ._tiles import BUNDLE, WIDTH, Place, decode_bundle, place_of
 
 MAX_FINDINGS = 10_000
 """More are not listed."""

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ..transports.transport import Transport
-from .disk import TEMPORARY, Disk
-from .store import Batch
-from .tiles import MAX_ENTRY, File, place_of
+from ._disk_files import TEMPORARY, Disk
+from ._store import Batch
+from ._tiles import MAX_ENTRY, File, place_of
 
 
 class Folder:

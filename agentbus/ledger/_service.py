@@ -23,17 +23,17 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
 from ..messaging._serialization import Cause, Frame, full_name
-from .answers import LONGEST_S
-from .codec import CosignReply, CosignRequest, HealingAction, from_outcome
-from .config import LedgerConfig
-from .intake import Intake, Taken
-from .log import Log
-from .machine import Outcome
-from .model import Kind, Record
-from .notes import Checkpoint, Note, Signature
-from .rules import Rules
-from .signing import COSIGNATURE, Key, Signer
-from .store import WITNESSED, Store
+from ._codec import CosignReply, CosignRequest, HealingAction, from_outcome
+from ._config import LedgerConfig
+from ._log import Log
+from ._machine import Outcome
+from ._model import Kind, Record
+from ._record_queue import Intake, Taken
+from ._recording_rules import Rules
+from ._signed_checkpoints import Checkpoint, Note, Signature
+from ._signers import COSIGNATURE, Key, Signer
+from ._store import WITNESSED, Store
+from ._streamed_replies import LONGEST_S
 
 WITNESSES = 2
 """With fewer, a log has a warning."""

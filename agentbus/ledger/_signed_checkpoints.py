@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from ..errors import LedgerInvalid
-from .merkle import HASH_BYTES
-from .signing import COSIGNATURE, NOTE, Key, Signer
+from ._merkle import HASH_BYTES
+from ._signers import COSIGNATURE, NOTE, Key, Signer
 
 MAX_NOTE = 64 << 10
 """Bytes."""

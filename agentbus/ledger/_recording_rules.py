@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from .._subjects import check_subject, matches
 from ..errors import ConfigurationError
-from .model import Keep, Kind
+from ._model import Keep, Kind
 
 DECISION = "agentbus.decision"
 """The type of a record of a decision about a job; its payload is JSON."""

@@ -16,11 +16,11 @@ from ..agents._context import Context
 from ..agents._decorators import on_start, on_stop, rpc
 from ..agents._supervision import Supervision
 from ..errors import ConfigurationError, LedgerInvalid, Refused
-from .codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
-from .machine import MAX_EVIDENCE, Accuse, Cosign, Evidence, Held, Offered, Outcome, Refuse, WitnessMachine
-from .notes import Note, Signature, cosign, open_checkpoint
-from .signing import NOTE, Key, Signer
-from .store import Files
+from ._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
+from ._machine import MAX_EVIDENCE, Accuse, Cosign, Evidence, Held, Offered, Outcome, Refuse, WitnessMachine
+from ._signed_checkpoints import Note, Signature, cosign, open_checkpoint
+from ._signers import NOTE, Key, Signer
+from ._store import Files
 
 MAX_PROOF = 64
 """The most hashes in a proof, for a tree of 2^63 leaves."""

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..errors import LedgerInvalid
-from .disk import Disk
-from .notes import Checkpoint, open_checkpoint
-from .reading import ATTEMPTS
-from .store import CHECKPOINT, WITNESSED, Files
-from .tiles import BUNDLE, HEIGHT, WIDTH, File, Place
+from ._disk_files import Disk
+from ._reader import ATTEMPTS
+from ._signed_checkpoints import Checkpoint, open_checkpoint
+from ._store import CHECKPOINT, WITNESSED, Files
+from ._tiles import BUNDLE, HEIGHT, WIDTH, File, Place
 
 AT_ONCE = 256
 """Files that are held in memory."""

@@ -15,7 +15,7 @@ from ..errors import Conflict, LedgerInvalid, NotConnected
 from ..storage import Bucket
 from ..transports.stream_values import ONE, default
 from ..transports.transport import Transport
-from .tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
+from ._tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 Batch = tuple[int, list[bytes]]
 """The number of the first of some records, and they."""
