@@ -7,10 +7,10 @@ from collections import Counter
 from typing import Any
 
 from agentbus import Node
-from agentbus.load import generator
-from agentbus.load.generator import Sending
-from agentbus.load.latency import Seconds
-from agentbus.load.rates import steady
+from agentbus.load import _generator as generator
+from agentbus.load._generator import Sending
+from agentbus.load._latency import Seconds
+from agentbus.load._rates import steady
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 
 from .settings import Settings, agent_name

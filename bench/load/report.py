@@ -8,8 +8,8 @@ from typing import Any
 
 from rich.console import Console
 
-from agentbus.load import chart
-from agentbus.load.report import latencies
+from agentbus.load import _chart as chart
+from agentbus.load._report import latencies
 
 from .conductor import Result
 

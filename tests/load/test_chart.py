@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from agentbus.load.chart import over_time
-from agentbus.load.timeline import Timeline
+from agentbus.load._chart import over_time
+from agentbus.load._latency_timeline import Timeline
 
 
 def drawn(seconds: dict[int, int]) -> str:

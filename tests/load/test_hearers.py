@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.load.hearers import Heard, Hearers
+from agentbus.load._subscriber_statistics import Heard, Hearers
 
 SHARING = [Heard("a", "queue", 100, 5, 0, 5), Heard("b", "queue", 7)]
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.load.rates import Rate, read_rate, steady
+from agentbus.load._rates import Rate, read_rate, steady
 
 
 @pytest.mark.parametrize(

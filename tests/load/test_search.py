@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.load.search import CHANCES, FINE, LEAST, Search, messages_for
+from agentbus.load._rate_search import CHANCES, FINE, LEAST, Search, messages_for
 
 
 def searched(first: float, capacity: float) -> tuple[Search, int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load.timeline import Timeline
+from agentbus.load._latency_timeline import Timeline
 
 
 def test_a_second_has_its_own_percentiles() -> None:

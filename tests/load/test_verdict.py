@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load.verdict import Backlog, GeneratorStrain, Signs, judge
+from agentbus.load._bottleneck import Backlog, GeneratorStrain, Signs, judge
 
 
 def signs(

@@ -12,14 +12,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from agentbus.load import report
-from agentbus.load.conditions import Condition, read_condition, read_limit
-from agentbus.load.finding import Finder as Search
-from agentbus.load.finding import Finding
-from agentbus.load.found import Found
-from agentbus.load.generator import Generator
-from agentbus.load.rates import Rate, read_rate
-from agentbus.load.trial import Plan, trial
+from agentbus.load import _report as report
+from agentbus.load._generator import Generator
+from agentbus.load._max_rate_runner import Finder as Search
+from agentbus.load._max_rate_runner import Finding
+from agentbus.load._rates import Rate, read_rate
+from agentbus.load._result import Found
+from agentbus.load._test_run import Plan, trial
+from agentbus.load._thresholds import Condition, read_condition, read_limit
 from agentbus.observability._terminal import printable
 from agentbus.runtime._signals import on_signal
 

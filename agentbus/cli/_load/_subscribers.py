@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from agentbus._subjects import matches, placed
 from agentbus.errors import meant
-from agentbus.load.hearers import Heard
+from agentbus.load._subscriber_statistics import Heard
 
 from .._discovery_census import Census
 from .._discovery_replies import Service

@@ -21,10 +21,10 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from agentbus.load.events import DurableEvents, Events, Look
-from agentbus.load.generator import Sending
-from agentbus.load.hearers import Heard
-from agentbus.load.targets import Parts, Plain, Requests, Target
+from agentbus.load._event_targets import DurableEvents, Events, Look
+from agentbus.load._generator import Sending
+from agentbus.load._subscriber_statistics import Heard
+from agentbus.load._targets import Parts, Plain, Requests, Target
 from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.runtime._node import Node
 

@@ -11,12 +11,12 @@ from rich.table import Table
 from rich.text import Text
 
 from ..observability._terminal import printable
-from . import chart
-from .conditions import Condition
-from .finding import Finding
-from .found import Found
-from .latency import PERCENTILES, Latencies
-from .rates import shown
+from . import _chart as chart
+from ._latency import PERCENTILES, Latencies
+from ._max_rate_runner import Finding
+from ._rates import shown
+from ._result import Found
+from ._thresholds import Condition
 
 
 def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[str, Latencies] | None = None) -> Table:

@@ -7,10 +7,10 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import Any
 
-from .generator import Generator
-from .latency import Latencies
-from .targets import Target
-from .verdict import FULL, KEPT, Backlog, Limit, Signs, judge
+from ._bottleneck import FULL, KEPT, Backlog, Limit, Signs, judge
+from ._generator import Generator
+from ._latency import Latencies
+from ._targets import Target
 
 NOT_HANDLED = "NotHandled"
 """Among the types of errors: events that the broker has got, and that were not handled."""

@@ -10,12 +10,12 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ..errors import AgentBusError
-from .latency import Latencies
-from .rates import Rate
-from .schedule import as_fast_as_possible, by_schedule
-from .strain import Strain
-from .timeline import Timeline
-from .verdict import GeneratorStrain
+from ._bottleneck import GeneratorStrain
+from ._cpu_usage import Strain
+from ._latency import Latencies
+from ._latency_timeline import Timeline
+from ._rates import Rate
+from ._schedule import as_fast_as_possible, by_schedule
 
 
 class Sending(NamedTuple):

@@ -10,14 +10,14 @@ from math import inf
 from typing import Any
 
 from ..errors import AgentBusError
-from .conditions import Condition
-from .found import Found
-from .generator import Sending
-from .rates import steady
-from .search import Search, messages_for
-from .targets import Target
-from .trial import Plan, Progress, trial
-from .verdict import KEPT, LINK, REFUSALS
+from ._bottleneck import KEPT, LINK, REFUSALS
+from ._generator import Sending
+from ._rate_search import Search, messages_for
+from ._rates import steady
+from ._result import Found
+from ._targets import Target
+from ._test_run import Plan, Progress, trial
+from ._thresholds import Condition
 
 GUESS_S = 1.0
 """Seconds of sending as fast as possible, from which the search has its first rate."""

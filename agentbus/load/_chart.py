@@ -7,8 +7,8 @@ from html import escape
 from itertools import groupby
 from math import ceil, log10
 
-from .latency import Latencies
-from .timeline import Moment
+from ._latency import Latencies
+from ._latency_timeline import Moment
 
 WIDTH, HEIGHT, LEFT = 760, 260, 70
 RED, GREY, BLUE = "#c62828", "#777", "#4c78a8"

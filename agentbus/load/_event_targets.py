@@ -12,9 +12,9 @@ from google.protobuf.message import Message
 from ..agents._sender_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
-from .generator import LATER, Generator, Sending
-from .hearers import Heard, Hearers
-from .targets import Messages, Target
+from ._generator import LATER, Generator, Sending
+from ._subscriber_statistics import Heard, Hearers
+from ._targets import Messages, Target
 
 CATCH_UP_S = 30.0
 """Seconds that agents have to handle the events that wait, as long as they go on."""

@@ -18,12 +18,12 @@ from ..messaging._request_call import Call
 from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_TIME, PartsCall, Reading
 from ..runtime._node import Node
-from .answerers import Answerers
-from .generator import Sending
-from .latency import Latencies
+from ._generator import Sending
+from ._latency import Latencies
+from ._responders import Answerers
 
 if TYPE_CHECKING:
-    from .generator import Generator
+    from ._generator import Generator
 
 M = TypeVar("M")
 LONGEST_S = 86400.0

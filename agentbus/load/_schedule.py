@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self
 
-from .rates import Rate
+from ._rates import Rate
 
 BREATH_S = 0.001
 """For how long late messages are sent in a row before others get the event loop, seconds."""

@@ -6,7 +6,7 @@ import asyncio
 import resource
 import time
 
-from .watch import PERIOD_S, Watch
+from ._periodic_sampler import PERIOD_S, Watch
 
 GRAIN_S = 0.002
 """What an event loop's timer may be late without anything being wrong, seconds."""

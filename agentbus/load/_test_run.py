@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..agents._sender_base import TIMEOUT_S
-from .found import Found
-from .generator import Generator
-from .pings import Pings
-from .rates import Rate, shown
-from .targets import Target
+from ._broker_latency import Pings
+from ._generator import Generator
+from ._rates import Rate, shown
+from ._result import Found
+from ._targets import Target
 
 LEAD_S = 0.05
 """Seconds until the first message."""

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from ..errors import AgentBusError
 from ..transports.transport import Transport
-from .latency import Latencies
-from .watch import PERIOD_S, Watch
+from ._latency import Latencies
+from ._periodic_sampler import PERIOD_S, Watch
 
 
 class Pings(Watch):
