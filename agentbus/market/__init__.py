@@ -16,14 +16,13 @@ the time of the next `Tick`. They need no clock, no random numbers and no networ
 
 from __future__ import annotations
 
-from .assignment import Assigned, AssignmentAuctioneer, AssignmentBidder, Call, Offer, assign
-from .bundles import Beliefs, BundleAgent, Claim, Tell
-from .commitment import CommitReveal, commitment
-from .double_auction import Cancel, Cancelled, DoubleAuction, Rests, Trade, Why
-from .dutch import DutchAuction
-from .english import EnglishAuction
-from .escrow import EscrowClient, EscrowConfig, EscrowLedger, audit
-from .model import (
+from ._assignment_auction import Assigned, AssignmentAuctioneer, AssignmentBidder, Call, Offer, assign
+from ._bundle_auction import Beliefs, BundleAgent, Claim, Tell
+from ._commit_reveal import CommitReveal, commitment
+from ._double_auction import Cancel, Cancelled, DoubleAuction, Rests, Trade, Why
+from ._dutch_auction import DutchAuction
+from ._english_auction import EnglishAuction
+from ._model import (
     Accepted,
     Asking,
     Bid,
@@ -40,9 +39,10 @@ from .model import (
     Tick,
     Ticks,
 )
-from .order_book import Order, OrderBook, OrderSide
-from .reputation import Reputation, ReputationConfig, expected_gain
-from .sealed import SealedAuction, first_price, second_price, vickrey
+from ._order_book import Order, OrderBook, OrderSide
+from ._reputation import Reputation, ReputationConfig, expected_gain
+from ._sealed_auction import SealedAuction, first_price, second_price, vickrey
+from .escrow import EscrowClient, EscrowConfig, EscrowLedger, audit
 
 __all__ = [
     "Accepted",

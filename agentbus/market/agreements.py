@@ -22,8 +22,8 @@ from math import isfinite
 
 from .._validation import check_key, settle_numbers, settle_whole, shown
 from ..errors import ConfigurationError
-from .escrow.model import Command, Dispute, Hold, Refund, Resolve, Settle, is_name
-from .model import MAX_BIDDERS, Reason, Refusal, Tick, checked, wrong_amount
+from ._model import MAX_BIDDERS, Reason, Refusal, Tick, checked, wrong_amount
+from .escrow._model import Command, Dispute, Hold, Refund, Resolve, Settle, is_name
 
 HEARD_S = 5.0
 """The longest delay of a report on its way to the other parties, seconds."""

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from agentbus.market import BundleAgent, assign
-from agentbus.market.rounds import Rounds
+from agentbus.market._bundle_simulation import Rounds
 
 MOST = 1_000
 """Integer values are drawn from 1 to this."""

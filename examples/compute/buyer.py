@@ -13,6 +13,7 @@ from agentbus import Agent, Context, on, on_start, rpc
 from agentbus.awards import Bid, best
 from agentbus.errors import EscrowRefused
 from agentbus.market import EscrowClient, Refusal, Tick, expected_gain
+from agentbus.market._codec import Value, decode, encode
 from agentbus.market.agreements import (
     Acceptance,
     Agreement,
@@ -26,7 +27,6 @@ from agentbus.market.agreements import (
     Offer,
     Ruling,
 )
-from agentbus.market.codec import Value, decode, encode
 from agentbus.wire.v1 import market_pb2 as words
 
 from .cast import ARBITER, OFFERS_S, SETTLE_S, WORK_S, WORTH, Clock

@@ -21,9 +21,9 @@ from agentbus.ledger._disk_files import Disk
 from agentbus.ledger._download import places
 from agentbus.ledger._store import CHECKPOINT
 from agentbus.market import EscrowClient, EscrowLedger
+from agentbus.market._codec import encode
 from agentbus.market.agreements import Acceptance, Approval, Demand, Escrowed, Offer, Ruling, Usage
-from agentbus.market.codec import encode
-from agentbus.market.escrow.codec import EscrowReply
+from agentbus.market.escrow._codec import EscrowReply
 from agentbus.security.approvals import AnswerRequest, ApprovalDecided, ApprovalOutcome, Approvals, verified_answer
 from agentbus.testing import Simulation
 from agentbus.wire.v1 import market_pb2

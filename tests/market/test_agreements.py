@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError, SchemaMismatch
-from agentbus.market import Reason, Refusal, Tick, codec
+from agentbus.market import Reason, Refusal, Tick
+from agentbus.market import _codec as codec
 from agentbus.market.agreements import (
     GRACE_S,
     Acceptance,

@@ -10,7 +10,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.market import Beliefs, BundleAgent, Claim, Tick
-from agentbus.market.rounds import Rounds
+from agentbus.market._bundle_simulation import Rounds
 from bench.markets import sharing
 
 

@@ -132,8 +132,8 @@ def test_knobs_that_can_not_work(knobs: dict[str, Any]) -> None:
 
 
 def test_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.market.reputation.MAX_AGENTS", 3)
-    monkeypatch.setattr("agentbus.market.reputation.MAX_OPINIONS", 2)
+    monkeypatch.setattr("agentbus.market._reputation.MAX_AGENTS", 3)
+    monkeypatch.setattr("agentbus.market._reputation.MAX_OPINIONS", 2)
     ours = reputation()
     ours.meet(["a", "b"])
     with pytest.raises(ConfigurationError, match="agents are known"):

@@ -9,11 +9,11 @@
 
 from __future__ import annotations
 
-from .audit import Audit, Auditor, audit
-from .client import EscrowClient
-from .config import EscrowConfig
-from .machine import LedgerMachine
-from .model import (
+from ._audit import Audit, Auditor, audit
+from ._client import EscrowClient
+from ._config import EscrowConfig
+from ._machine import LedgerMachine
+from ._model import (
     Account,
     Command,
     Dispute,
@@ -28,7 +28,7 @@ from .model import (
     Settle,
     Transfer,
 )
-from .service import EscrowLedger
+from ._service import EscrowLedger
 
 __all__ = [
     "Account",

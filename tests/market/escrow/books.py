@@ -7,8 +7,8 @@ from itertools import count
 
 from agentbus.market import Reason, Refusal, Tick
 from agentbus.market.escrow import Account, Auditor, Command, EscrowConfig, Held, LedgerMachine, Receipt
-from agentbus.market.escrow.codec import read_record, write_record
-from agentbus.market.escrow.machine import (
+from agentbus.market.escrow._codec import read_record, write_record
+from agentbus.market.escrow._machine import (
     Answer,
     Commit,
     Committed,
@@ -20,7 +20,7 @@ from agentbus.market.escrow.machine import (
     Submit,
     Unanswered,
 )
-from agentbus.market.escrow.model import account_key, hold_key, transaction_key
+from agentbus.market.escrow._model import account_key, hold_key, transaction_key
 
 ISSUER = "bank"
 LEDGER = "books"

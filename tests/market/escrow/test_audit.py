@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.market.escrow import Auditor, Entry, Hold, Open, Receipt, Settle, Transfer
-from agentbus.market.escrow.codec import read_record, write_record
-from agentbus.market.escrow.model import HEAD, Account, Damaged, Head, Held, account_key, hold_key, transaction_key
+from agentbus.market.escrow._codec import read_record, write_record
+from agentbus.market.escrow._model import HEAD, Account, Damaged, Head, Held, account_key, hold_key, transaction_key
 
 from .books import ISSUER, LEDGER, Books
 

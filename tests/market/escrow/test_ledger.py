@@ -24,7 +24,7 @@ from agentbus.errors import (
 )
 from agentbus.market import EscrowClient, EscrowConfig, EscrowLedger, Reason, audit
 from agentbus.market.escrow import Audit, HoldState
-from agentbus.market.escrow.codec import EscrowAnswer, EscrowQuery, EscrowReply, EscrowRequest
+from agentbus.market.escrow._codec import EscrowAnswer, EscrowQuery, EscrowReply, EscrowRequest
 from agentbus.membership import Membership, local
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation

@@ -21,8 +21,8 @@ from agentbus.market.escrow import (
     Settle,
     Transfer,
 )
-from agentbus.market.escrow.machine import Commit, Committed, Conflicted, Deposed, Fail, Fetch, Unanswered
-from agentbus.market.escrow.model import HEAD, account_key, hold_key, transaction_key
+from agentbus.market.escrow._machine import Commit, Committed, Conflicted, Deposed, Fail, Fetch, Unanswered
+from agentbus.market.escrow._model import HEAD, account_key, hold_key, transaction_key
 
 from .books import ISSUER, Books, Store
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from agentbus.market import Reason, Refusal
+from agentbus.market._model import MAX_AMOUNT
 from agentbus.market.escrow import (
     Dispute,
     Entry,
@@ -19,7 +20,6 @@ from agentbus.market.escrow import (
     Settle,
     Transfer,
 )
-from agentbus.market.model import MAX_AMOUNT
 
 from .books import ISSUER, Books
 

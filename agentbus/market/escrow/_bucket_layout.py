@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ...storage import Bucket
 from ...transports.transport import Transport
-from .codec import read_record
-from .config import EscrowConfig
-from .model import Record
+from ._codec import read_record
+from ._config import EscrowConfig
+from ._model import Record
 
 
 async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: EscrowConfig) -> Bucket:

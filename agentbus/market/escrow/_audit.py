@@ -11,23 +11,11 @@ from dataclasses import dataclass
 
 from ...errors import StorageFailed
 from ...transports.transport import Transport
-from .codec import read_record
-from .config import EscrowConfig
-from .ledger import open_ledger
-from .model import (
-    HEAD,
-    LEASE,
-    Account,
-    Damaged,
-    Head,
-    Held,
-    Receipt,
-    Record,
-    account_key,
-    hold_account,
-    malformed,
-)
-from .posting import Posting, post
+from ._bucket_layout import open_ledger
+from ._codec import read_record
+from ._config import EscrowConfig
+from ._model import HEAD, LEASE, Account, Damaged, Head, Held, Receipt, Record, account_key, hold_account, malformed
+from ._transaction_rules import Posting, post
 
 QUIET_S = 1.0
 """Seconds after which an auditor that is told nothing asks whether there is more."""

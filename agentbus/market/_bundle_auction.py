@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from .._validation import count, number
 from ..errors import ConfigurationError
-from .model import Tick
+from ._model import Tick
 
 MAX_TASKS = 10_000
 

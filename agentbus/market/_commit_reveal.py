@@ -15,7 +15,7 @@ from hmac import compare_digest
 
 from .._validation import chosen, shown, text
 from ..errors import ConfigurationError
-from .model import (
+from ._model import (
     MAX_BIDDERS,
     Accepted,
     AuctionEffect,
@@ -32,7 +32,7 @@ from .model import (
     checked,
     wrong_amount,
 )
-from .sealed import check_terms, misplaced, settle
+from ._sealed_auction import check_terms, misplaced, settle
 
 MIN_NONCE = 16
 """The least length of a nonce, in bytes: 128 bits can't be guessed."""

@@ -17,9 +17,9 @@ from math import isnan
 
 from .._validation import check_key, number
 from ..errors import ConfigurationError
-from .model import Reason, Refusal, Tick, wrong_amount
-from .order_book import Order, OrderBook, OrderSide
-from .sealed import misplaced
+from ._model import Reason, Refusal, Tick, wrong_amount
+from ._order_book import Order, OrderBook, OrderSide
+from ._sealed_auction import misplaced
 
 MAX_ORDERS = 100_000
 MAX_PER_TRADER = 1_000

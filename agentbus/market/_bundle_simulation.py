@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from random import Random
 
-from .bundles import Beliefs, BundleAgent
-from .model import Tick
+from ._bundle_auction import Beliefs, BundleAgent
+from ._model import Tick
 
 
 class Rounds:

@@ -29,8 +29,8 @@ from ...wire.v1.escrow_pb2 import (
     EscrowWriterReply,
     EscrowWriterRequest,
 )
-from ..model import Reason, Refusal
-from .model import (
+from .._model import Reason, Refusal
+from ._model import (
     HEAD,
     Account,
     Command,

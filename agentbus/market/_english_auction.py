@@ -11,7 +11,7 @@ from math import inf
 
 from .._validation import chosen, number
 from ..errors import ConfigurationError
-from .model import (
+from ._model import (
     MAX_BIDDERS,
     AuctionEffect,
     AuctionEvent,
@@ -26,7 +26,7 @@ from .model import (
     checked,
     wrong_amount,
 )
-from .sealed import check_terms, misplaced, settle
+from ._sealed_auction import check_terms, misplaced, settle
 
 
 class EnglishAuction:

@@ -13,7 +13,7 @@ from math import isfinite
 
 from .._validation import chosen, names, number
 from ..errors import ConfigurationError
-from .model import (
+from ._model import (
     MAX_BIDDERS,
     Accepted,
     AuctionEffect,

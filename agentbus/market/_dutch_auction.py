@@ -12,7 +12,7 @@ from math import isfinite
 
 from .._validation import chosen, number
 from ..errors import ConfigurationError
-from .model import (
+from ._model import (
     Asking,
     AuctionEffect,
     AuctionEvent,
@@ -26,7 +26,7 @@ from .model import (
     checked,
     wrong_amount,
 )
-from .sealed import check_terms, misplaced
+from ._sealed_auction import check_terms, misplaced
 
 MAX_BEATS = 1_000_000
 

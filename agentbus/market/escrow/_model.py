@@ -13,7 +13,7 @@ from enum import Enum
 from math import isfinite
 
 from ..._validation import is_time, real, settle_whole, shown
-from ..model import Reason, Refusal, wrong_amount
+from .._model import Reason, Refusal, wrong_amount
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,128}", re.ASCII)
 LONGEST_HOLD_S = 100 * 365 * 86_400.0

@@ -33,7 +33,8 @@ from ...errors import (
 from ...peers import PeerId
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, Leases
-from .codec import (
+from ._bucket_layout import fetch, open_ledger
+from ._codec import (
     EscrowAgain,
     EscrowAnswer,
     EscrowQuery,
@@ -46,11 +47,10 @@ from .codec import (
     to_reply,
     write_record,
 )
-from .config import ROOM, EscrowConfig
-from .ledger import fetch, open_ledger
-from .machine import LedgerMachine
-from .model import HEAD, LEASE, Account, Head, account_key, hold_key, is_name, transaction_key
-from .writer import Writer
+from ._config import ROOM, EscrowConfig
+from ._machine import LedgerMachine
+from ._model import HEAD, LEASE, Account, Head, account_key, hold_key, is_name, transaction_key
+from ._writer import Writer
 
 WATCH_S = 0.2
 """Seconds between two questions to the writer."""

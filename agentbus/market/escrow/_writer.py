@@ -13,11 +13,11 @@ from structlog.typing import FilteringBoundLogger
 
 from ...errors import AgentBusError, Busy, Closed, Conflict, StorageFailed, StorageFull
 from ...storage import Bucket, Put
-from ..model import Refusal, Tick
-from .codec import write_record
-from .config import ROOM
-from .ledger import fetch
-from .machine import (
+from .._model import Refusal, Tick
+from ._bucket_layout import fetch
+from ._codec import write_record
+from ._config import ROOM
+from ._machine import (
     Answer,
     Commit,
     Committed,
@@ -33,7 +33,7 @@ from .machine import (
     Submit,
     Unanswered,
 )
-from .model import Command, Receipt, Record
+from ._model import Command, Receipt, Record
 
 READS = 64
 """Records that are read at once."""

@@ -23,8 +23,8 @@ from ...errors import (
     StorageFailed,
     TooFewReplies,
 )
-from ..model import Reason, Refusal
-from .codec import (
+from .._model import Reason, Refusal
+from ._codec import (
     EscrowAnswer,
     EscrowQuery,
     EscrowReply,
@@ -34,7 +34,7 @@ from .codec import (
     from_reply,
     to_request,
 )
-from .model import (
+from ._model import (
     Account,
     Command,
     Dispute,

@@ -23,9 +23,9 @@ from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from ..model import Reason, Refusal, Tick
-from .config import RECORDS, ROOM, EscrowConfig
-from .model import (
+from .._model import Reason, Refusal, Tick
+from ._config import RECORDS, ROOM, EscrowConfig
+from ._model import (
     HEAD,
     Account,
     Command,
@@ -39,7 +39,7 @@ from .model import (
     malformed,
     transaction_key,
 )
-from .posting import Posting, keys_of, post
+from ._transaction_rules import Posting, keys_of, post
 
 # -- events --------------------------------------------------------------------------------------------------------
 

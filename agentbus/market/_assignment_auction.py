@@ -25,7 +25,7 @@ from math import inf
 
 from .._validation import chosen, count, listed, number, settle_whole, shown, whole
 from ..errors import ConfigurationError
-from .model import MAX_AMOUNT, Side, Tick
+from ._model import MAX_AMOUNT, Side, Tick
 
 SCALE_DOWN = 5
 """The divisor of epsilon from phase to phase; Bertsekas advises 4 to 10."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from ..model import MAX_AMOUNT, Reason, Refusal
-from .model import (
+from .._model import MAX_AMOUNT, Reason, Refusal
+from ._model import (
     Account,
     Command,
     Damaged,
