@@ -7,8 +7,8 @@ that host a `Membership`, and its agents hear `PeerEvent` and `Fault` on the top
 
 from __future__ import annotations
 
-from .config import MembershipConfig, lan, local, wan
-from .machine import Swim
-from .service import Membership
+from ._config import MembershipConfig, lan, local, wan
+from ._machine import Swim
+from ._service import Membership
 
 __all__ = ["Membership", "MembershipConfig", "Swim", "lan", "local", "wan"]

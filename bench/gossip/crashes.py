@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from statistics import median
 
-from agentbus.membership.config import MembershipConfig, lan, local
-from agentbus.membership.model import ChangeKind, Notify
+from agentbus.membership._config import MembershipConfig, lan, local
+from agentbus.membership._model import ChangeKind, Notify
 
 from .figure import Asked, Figure, Line, quantile
 from .simulator import Fleet

@@ -6,7 +6,7 @@ from dataclasses import replace
 from random import Random
 from statistics import fmean
 
-from agentbus.membership.config import MembershipConfig, local
+from agentbus.membership._config import MembershipConfig, local
 
 from .figure import Asked, Figure, Line
 from .simulator import Fleet

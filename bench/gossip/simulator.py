@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from random import Random
 
-from agentbus.membership.config import MembershipConfig
-from agentbus.membership.machine import Swim
-from agentbus.membership.model import Effect, Notify, Packet, PacketKind, Send
+from agentbus.membership._config import MembershipConfig
+from agentbus.membership._machine import Swim
+from agentbus.membership._model import Effect, Notify, Packet, PacketKind, Send
 
 LATENCY_S = (0.0005, 0.002)
 Observer = Callable[[float, str, Notify], None]

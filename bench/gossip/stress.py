@@ -6,8 +6,8 @@ import heapq
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from agentbus.membership.config import MembershipConfig, local
-from agentbus.membership.model import ChangeKind, Notify
+from agentbus.membership._config import MembershipConfig, local
+from agentbus.membership._model import ChangeKind, Notify
 
 from .figure import Asked, Figure, Line
 from .simulator import Fleet

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.membership.config import local
+from agentbus.membership._config import local
 
 from .figure import Asked, Figure, Line
 from .simulator import Fleet

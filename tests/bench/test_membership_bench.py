@@ -10,8 +10,8 @@ from statistics import fmean, median
 
 import pytest
 
-from agentbus.membership.config import local
-from agentbus.membership.model import ChangeKind, Notify
+from agentbus.membership._config import local
+from agentbus.membership._model import ChangeKind, Notify
 from bench import membership as command
 from bench.gossip import averages, crashes, periods, stress, traffic
 from bench.gossip.figure import Asked, Line, quantile

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.membership.codec import (
+from agentbus.membership._codec import (
     MAX_NUMBER,
     Gossip,
     Join,
@@ -17,7 +17,7 @@ from agentbus.membership.codec import (
     encode_members,
     read_members,
 )
-from agentbus.membership.model import AgentEntry, Packet, PacketKind, State, Word
+from agentbus.membership._model import AgentEntry, Packet, PacketKind, State, Word
 
 names = st.from_regex(r"[A-Za-z0-9_-]{1,12}", fullmatch=True)
 numbers = st.integers(1, MAX_NUMBER - 1)

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from agentbus.membership.model import ChangeKind, Link, Packet, PacketKind, State, Word
+from agentbus.membership._model import ChangeKind, Link, Packet, PacketKind, State, Word
 from tests.membership.test_machine import alive, alone
 from tests.membership.world import World, quick
 

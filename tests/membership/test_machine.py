@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from agentbus.membership import MembershipConfig, Swim
-from agentbus.membership.model import (
+from agentbus.membership._model import (
     AgentEntry,
     ChangeKind,
     Describe,

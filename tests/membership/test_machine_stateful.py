@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from agentbus.membership import Swim
-from agentbus.membership.model import (
+from agentbus.membership._model import (
     AgentEntry,
     Broadcast,
     ChangeKind,

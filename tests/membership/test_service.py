@@ -9,7 +9,7 @@ import pytest
 from agentbus import Agent, Context, Node, on
 from agentbus.faults import FAILED, Fault, PeerEvent, PeerEventKind
 from agentbus.membership import Membership, local
-from agentbus.membership.codec import Gossip, Join, MembersReply, MembersRequest
+from agentbus.membership._codec import Gossip, Join, MembersReply, MembersRequest
 from agentbus.testing import Simulation
 
 

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from agentbus.membership import Swim, local
-from agentbus.membership.model import ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
+from agentbus.membership._model import ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
 
 
 def word(state: State, node: str, *by: str) -> Word:

@@ -12,9 +12,9 @@ from dataclasses import replace
 from itertools import count
 from random import Random
 
-from agentbus.membership.config import MembershipConfig, local
-from agentbus.membership.machine import Swim
-from agentbus.membership.model import AgentEntry, Broadcast, ChangeKind, Effect, Event, Leave, Notify, Packet, Send
+from agentbus.membership._config import MembershipConfig, local
+from agentbus.membership._machine import Swim
+from agentbus.membership._model import AgentEntry, Broadcast, ChangeKind, Effect, Event, Leave, Notify, Packet, Send
 
 LATENCY_S = (0.001, 0.004)
 

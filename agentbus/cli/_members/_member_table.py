@@ -9,8 +9,8 @@ from typing import Any
 
 from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders
-from agentbus.membership.codec import MembersRequest, read_members
-from agentbus.membership.model import Word
+from agentbus.membership._codec import MembersRequest, read_members
+from agentbus.membership._model import Word
 from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
 
 from .._connection import Link, linked

@@ -12,13 +12,13 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING
 
-from .awareness import Awareness
-from .config import MembershipConfig
-from .dissemination import Dissemination
-from .freeze import Freeze
-from .members import Member, Members
-from .model import AgentEntry, ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
-from .suspicion import Suspicion, retransmissions
+from ._config import MembershipConfig
+from ._gossip_queue import Dissemination
+from ._local_health import Awareness
+from ._member_table import Member, Members
+from ._model import AgentEntry, ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
+from ._pause_detection import Freeze
+from ._suspicion_timeout import Suspicion, retransmissions
 
 if TYPE_CHECKING:
     from random import Random

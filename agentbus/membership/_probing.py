@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from math import inf
 
-from .beliefs import Beliefs
-from .config import MembershipConfig
-from .members import Member
-from .model import PacketKind, State
+from ._config import MembershipConfig
+from ._member_states import Beliefs
+from ._member_table import Member
+from ._model import PacketKind, State
 
 
 class Probe:

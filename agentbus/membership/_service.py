@@ -24,21 +24,11 @@ from ..faults import (
     PeerEventKind,
 )
 from ..peers import PeerView
-from .codec import (
-    Gossip,
-    Join,
-    MembersReply,
-    MembersRequest,
-    decode,
-    decode_join,
-    encode,
-    encode_join,
-    encode_members,
-)
-from .config import MembershipConfig, lan
-from .machine import Swim
-from .model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send, Word
-from .view import MembershipView
+from ._codec import Gossip, Join, MembersReply, MembersRequest, decode, decode_join, encode, encode_join, encode_members
+from ._config import MembershipConfig, lan
+from ._machine import Swim
+from ._model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send, Word
+from ._peer_view import MembershipView
 
 PATIENCE_S = 0.1
 """The longest wait of a tick, and so the longest time that the agent needs to stop."""

@@ -7,7 +7,7 @@ while after, no verdict is given, and the time does not count for the suspicions
 
 from __future__ import annotations
 
-from .config import MembershipConfig
+from ._config import MembershipConfig
 
 
 class Freeze:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .model import Word
+from ._model import Word
 
 
 class _Entry:

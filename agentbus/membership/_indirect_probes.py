@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import deque
 from math import inf
 
-from .beliefs import Beliefs
-from .config import MembershipConfig
-from .model import PacketKind
-from .probing import Probing
+from ._config import MembershipConfig
+from ._member_states import Beliefs
+from ._model import PacketKind
+from ._probing import Probing
 
 MAX_RELAYS = 1_024
 """Pings for others that may run at once; further requests are ignored."""

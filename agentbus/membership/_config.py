@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ..errors import ConfigurationError
-from .suspicion import scale
+from ._suspicion_timeout import scale
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..peers import Peer, PeerId, PeerView
-from .beliefs import Beliefs
-from .members import Member
+from ._member_states import Beliefs
+from ._member_table import Member
 
 
 class MembershipView:

@@ -33,22 +33,11 @@ from itertools import count
 from math import inf
 
 from .. import _late as late
-from .beliefs import Beliefs
-from .config import MembershipConfig
-from .model import (
-    AgentEntry,
-    Broadcast,
-    Describe,
-    Effect,
-    Event,
-    Link,
-    Packet,
-    PacketKind,
-    Send,
-    Word,
-)
-from .probing import Probing
-from .relays import Relays
+from ._config import MembershipConfig
+from ._indirect_probes import Relays
+from ._member_states import Beliefs
+from ._model import AgentEntry, Broadcast, Describe, Effect, Event, Link, Packet, PacketKind, Send, Word
+from ._probing import Probing
 
 MAX_FAREWELLS = 256
 """Members that a node which leaves says good-bye to itself: from itself it needs no second voice."""

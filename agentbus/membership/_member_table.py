@@ -6,9 +6,9 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from .model import AgentEntry, State, Word
-from .ring import Ring
-from .suspicion import Suspicion
+from ._model import AgentEntry, State, Word
+from ._probe_order import Ring
+from ._suspicion_timeout import Suspicion
 
 if TYPE_CHECKING:
     from random import Random

@@ -17,7 +17,7 @@ from ..wire.v1.membership_pb2 import (
     MembersRequest,
     MemberWord,
 )
-from .model import AgentEntry, Packet, PacketKind, State, Word
+from ._model import AgentEntry, Packet, PacketKind, State, Word
 
 __all__ = [
     "Gossip",
