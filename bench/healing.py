@@ -33,7 +33,7 @@ from agentbus.demos.selfhealing._runner import Stalled, perform
 from agentbus.demos.selfhealing._screen import Silent
 from agentbus.demos.selfhealing._summary import Verdict
 from agentbus.demos.shuttle._telemetry import load
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 
 from . import machine
 

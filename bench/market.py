@@ -27,7 +27,7 @@ from rich.console import Console
 from rich.table import Table
 
 from agentbus.market import Pricing
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 
 from . import machine
 from .markets import ledger, sharing, trading, trust, truth

@@ -7,7 +7,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Coroutine
 
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 
 
 def parse_url(module: str) -> str | None:

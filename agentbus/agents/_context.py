@@ -19,8 +19,8 @@ from ..bidding._job_records import JobRecords
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
-from ..observability.activity import Activity
-from ..observability.statistics import NodeStatistics
+from ..observability._active_agents import Activity
+from ..observability._counters import NodeStatistics
 from ..peers import Electorate, PeerView
 from ..transports.transport import Transport
 from ._capabilities import conversations

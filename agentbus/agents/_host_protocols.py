@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from ..messaging._inbound_message import Inbound
     from ..messaging._port import Port
     from ..messaging._stream_monitor import StreamWatch
-    from ..observability.activity import Activity
-    from ..observability.statistics import NodeStatistics
+    from ..observability._active_agents import Activity
+    from ..observability._counters import NodeStatistics
     from ..peers import Electorate, PeerView
     from ..runtime._behavior_worker import Worker
     from ..runtime._failure_reports import Reporting

@@ -14,7 +14,7 @@ from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 
 from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.runtime._identity_protocol import NodeIdentity
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Denial, Headers, LinkState, LinkWatcher, Transport

@@ -6,7 +6,7 @@ from argparse import Namespace
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 
 from ._connection import START_S, own_name

@@ -7,7 +7,7 @@ changes that name. The default must stay because stored data depends on it, so t
 from __future__ import annotations
 
 from ..declared._default_package import unreported
-from ..observability.loggers import get_logger
+from ..observability._loggers import get_logger
 from ..transports.transport import Transport
 
 

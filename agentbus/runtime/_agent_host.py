@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ..agents._agent import Agent, policy_of
 from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
 from ..agents._middleware import Handler, stack
-from ..observability.statistics import NodeStatistics
+from ..observability._counters import NodeStatistics
 from ._behavior_worker import EventWorker, Worker
 from ._discovery_protocol import describe
 from ._executor_registry import Workplaces
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from ..approvals import ApprovalDesk
     from ..content._service import Content
     from ..messaging._port import Port
-    from ..observability.activity import Activity
+    from ..observability._active_agents import Activity
     from ..peers import Electorate, PeerView
     from ._failure_reports import Reporting
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from ..agents._agent import Agent, mark_hosted, renew
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
-from ..observability.statistics import AgentStatistics, Counters
+from ..observability._counters import AgentStatistics, Counters
 from ._agent_host import AgentHost, State
 from ._behavior_worker import EventWorker, failure_of, let_go, settle
 from ._dispatcher import Intake

@@ -34,7 +34,7 @@ from ..limits import FLOOD, Bucket, Buckets, Limits
 from ..messaging._accepted_requests import Handling
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name, parse_json
-from ..observability.statistics import Counters
+from ..observability._counters import Counters
 from ._context_vars import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyTurns

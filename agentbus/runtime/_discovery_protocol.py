@@ -21,7 +21,7 @@ from ..messaging._serialization import full_name
 
 if TYPE_CHECKING:
     from ..agents._behavior_specs import Behaviors, OnSpec
-    from ..observability.statistics import AgentStatistics, Counters
+    from ..observability._counters import AgentStatistics, Counters
 
 VERBS = ("PING", "INFO", "STATS")
 PREFIX = "$SRV"

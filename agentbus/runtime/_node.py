@@ -40,9 +40,9 @@ from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
 from ..messaging._port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
-from ..observability.activity import Activity
-from ..observability.loggers import get_logger
-from ..observability.statistics import AgentStatistics, NodeStatistics
+from ..observability._active_agents import Activity
+from ..observability._counters import AgentStatistics, NodeStatistics
+from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
 from ..transports.transport import FrameGuard, LinkState, StreamLimits, Transport

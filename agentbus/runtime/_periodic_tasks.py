@@ -16,7 +16,7 @@ from ._context_vars import CleanContexts
 if TYPE_CHECKING:
     from ..agents._behavior_specs import EverySpec
     from ..agents._host_protocols import AgentView
-    from ..observability.statistics import Counters
+    from ..observability._counters import Counters
 
 SETTLED_S = 0.05
 """Seconds for which an immediate first tick waits for the other agents of a node that starts."""

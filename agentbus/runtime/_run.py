@@ -10,7 +10,7 @@ from typing import Any
 from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
-from ..observability import logs
+from ..observability import _log_setup as logs
 from ._agent_validation import check_agent
 from ._duplicate_agents import tell_of_namesakes
 from ._identity_protocol import NodeIdentity
@@ -32,7 +32,7 @@ def run(
 ) -> None:
     """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop where it is installed.
 
-    Sets up logging (`agentbus.observability.logs`), unless the program has done so.
+    Sets up logging (`agentbus.observability._log_setup`), unless the program has done so.
 
     Args:
         agents: the agents to host.

@@ -16,8 +16,8 @@ from typing import Protocol
 
 from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
-from ..observability.loggers import get_logger
-from ..observability.tracebacks import traced
+from ..observability._loggers import get_logger
+from ..observability._tracebacks import traced
 from .admission import Challenge, Voucher, join_proof, solve
 from .credentials import Credentials
 from .enroller.codec import (

@@ -25,7 +25,7 @@ from pathlib import Path
 NEEDED = (
     "agentbus.cli",
     "agentbus.runtime._node",
-    "agentbus.observability.logs",
+    "agentbus.observability._log_setup",
     "agentbus.runtime._run",
     "agentbus.security",
     "agentbus.security.realm.folder",

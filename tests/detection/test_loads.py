@@ -12,7 +12,7 @@ from agentbus.detection.watch import Load, Suspicion
 from agentbus.detection.watch._load_reports import NAMED, Loads
 from agentbus.detection.watch._rates import measured
 from agentbus.faults import OVERLOADED
-from agentbus.observability.statistics import AgentStatistics, Counters
+from agentbus.observability._counters import AgentStatistics, Counters
 from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import Reading
 from tests.counted_calls import counted_calls

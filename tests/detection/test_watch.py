@@ -15,7 +15,7 @@ from agentbus.detection.watch import Measured, Suspicion, Watch, WatchConfig
 from agentbus.detection.watch._rates import Rates, measured
 from agentbus.errors import ConfigurationError
 from agentbus.faults import ERRING, OVERLOADED, SILENT, SLOW
-from agentbus.observability.statistics import AgentStatistics, Counters, NodeStatistics
+from agentbus.observability._counters import AgentStatistics, Counters, NodeStatistics
 
 CONFIG = WatchConfig()
 STEP_S = CONFIG.report_s

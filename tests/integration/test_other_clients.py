@@ -19,7 +19,7 @@ from nats.aio.msg import Msg
 
 from agentbus import Agent, Backoff, Context, Node, Refused, Supervision, on, rpc
 from agentbus.errors import Busy, SchemaMismatch
-from agentbus.observability.statistics import Counters
+from agentbus.observability._counters import Counters
 from agentbus.transports.transport import Headers
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from agentbus.observability.activity import AT_ONCE, CHANGED, LOOKS, Activity
-from agentbus.observability.statistics import AgentStatistics, Counters
+from agentbus.observability._active_agents import AT_ONCE, CHANGED, LOOKS, Activity
+from agentbus.observability._counters import AgentStatistics, Counters
 
 
 class Counting:

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from structlog.typing import BindableLogger, FilteringBoundLogger
 
 from agentbus import Agent, Context, Node, on_start
-from agentbus.observability.loggers import get_logger
+from agentbus.observability._loggers import get_logger
 
 
 class Talker(Agent):

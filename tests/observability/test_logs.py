@@ -17,8 +17,8 @@ import pytest
 import structlog
 
 from agentbus.errors import ConfigurationError
-from agentbus.observability import logs
-from agentbus.observability.tracebacks import traced
+from agentbus.observability import _log_setup as logs
+from agentbus.observability._tracebacks import traced
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -148,7 +148,7 @@ def test_a_programs_own_set_up_is_left_alone() -> None:
 
 def test_importing_agentbus_sets_nothing_up() -> None:
     code = (
-        "import structlog, logging, agentbus, agentbus.node, agentbus.observability.logs\n"
+        "import structlog, logging, agentbus, agentbus.node, agentbus.observability._log_setup\n"
         "print(structlog.is_configured(), logging.getLogger().handlers)"
     )
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
@@ -174,7 +174,7 @@ def test_a_log_that_nobody_reads_harms_nothing(monkeypatch: pytest.MonkeyPatch) 
 
 SAY = """
 from agentbus.observability import logs
-from agentbus.observability.tracebacks import traced
+from agentbus.observability._tracebacks import traced
 import structlog
 logs.configure()
 structlog.get_logger("agentbus").info("up", agent="hall")

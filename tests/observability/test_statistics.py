@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import fields
 
-from agentbus.observability.statistics import Counters
+from agentbus.observability._counters import Counters
 
 
 def test_a_copy_has_every_count_and_does_not_change() -> None:

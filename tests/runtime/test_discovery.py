@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Agent, Context, Node, every, on, rpc
 from agentbus.errors import HandlerFailed
-from agentbus.observability.statistics import AgentStatistics, Counters
+from agentbus.observability._counters import AgentStatistics, Counters
 from agentbus.runtime._discovery_protocol import AgentInfo, asked, describe, response, subjects
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.waiting import until

@@ -5,7 +5,7 @@ from __future__ import annotations
 from structlog.testing import capture_logs
 
 from agentbus.errors import StorageFailed
-from agentbus.observability.loggers import get_logger
+from agentbus.observability._loggers import get_logger
 from agentbus.transports.nats.statistics import FaultLog
 
 

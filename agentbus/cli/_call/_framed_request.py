@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 from agentbus.transports.transport import LinkState
 

@@ -16,7 +16,7 @@ from agentbus.declared._codec import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
 from agentbus.messaging._inbound_message import is_json
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 
 from .. import _output as output

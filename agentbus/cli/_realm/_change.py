@@ -127,7 +127,7 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
     import asyncio
     from time import time
 
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.security.realm.growing import grow
 
     logs.configure("error")

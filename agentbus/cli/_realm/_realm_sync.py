@@ -17,7 +17,7 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
     import asyncio
 
     from agentbus.errors import NotConnected
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.security.realm import pushing
 
     logs.configure("error")
@@ -39,7 +39,7 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
     import asyncio
 
     from agentbus.errors import NotConnected
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.security.realm.pushing import push, untold
 
     logs.configure("error")

@@ -72,7 +72,7 @@ def _warn(realm: RealmFolder) -> None:
 
 
 async def _serve(arguments: Namespace, realm: RealmFolder) -> None:
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
     from agentbus.runtime._run import until_stopped
     from agentbus.security.enroller.service import Enroller

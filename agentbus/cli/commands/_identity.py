@@ -308,7 +308,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     import asyncio
     from time import time
 
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
     from agentbus.security.admission import Challenge
     from agentbus.security.credentials import Credentials, read_secret
@@ -343,7 +343,7 @@ def _rotate(arguments: Namespace) -> int:
     from time import time
 
     from agentbus.errors import DeadlineExceeded
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
     from agentbus.security.credentials import Credentials
     from agentbus.security.identity import Identity

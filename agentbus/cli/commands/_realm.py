@@ -159,7 +159,7 @@ def _renew(arguments: Namespace) -> int:
     import asyncio
     from time import time
 
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.security.realm.folder import RealmFolder
     from agentbus.security.realm.pushing import reload
 

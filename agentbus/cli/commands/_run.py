@@ -49,7 +49,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Makes the agents and hosts them."""
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.runtime._run import on_best_loop
 
     from .._run._agent_specs import make_agents

@@ -163,7 +163,7 @@ def with_node(
     """Does something with the content of a node that runs meanwhile."""
     import asyncio
 
-    from agentbus.observability import logs
+    from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
 
     async def run() -> T:

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 
 from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run import until_stopped
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from ...errors import AgentBusError, ConfigurationError
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from ..store import BlockStore
 from ._connection_limit import Connections, web
 from ._path_resolution import PublicBlocks

@@ -11,7 +11,7 @@ from typing import Any
 from ...errors import AgentBusError, Closed, ContentNotFound
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange

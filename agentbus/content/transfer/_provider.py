@@ -10,7 +10,7 @@ from contextlib import suppress
 from ...errors import AgentBusError, ContentFailed
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore
 from ..store._statements import others

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from ...errors import AgentBusError
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ._codec import Request, piece_subject, read_request, shared_subject

@@ -9,7 +9,7 @@ from traceback import format_tb
 from typing import Any
 
 from ...errors import said
-from ...observability.tracebacks import traced
+from ...observability._tracebacks import traced
 from .._chat_values import Offer
 from ._approvals import Approval
 

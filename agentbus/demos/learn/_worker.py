@@ -13,7 +13,7 @@ from agentbus import Node
 from agentbus.demos.selfhealing._parent_pipe import Parent
 from agentbus.learning import Gossip, Learner, Plan, Update, Weights
 from agentbus.membership import Membership, local
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 
 from ._digits import Images, accuracy, load, parts, start, train
 

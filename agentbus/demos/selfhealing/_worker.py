@@ -21,7 +21,7 @@ from agentbus.errors import Conflict
 from agentbus.faults import LYING
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 from agentbus.sharding import ShardJob
 from agentbus.sharding import local as shards
 from agentbus.transports.nats import NatsTransport

@@ -27,8 +27,8 @@ except ImportError:
 
 from agentbus import AgentBusError
 from agentbus.demos._signals import interruptible
+from agentbus.observability._log_setup import configure
 from agentbus.observability._terminal import json_text
-from agentbus.observability.logs import configure
 
 from ._child_processes import MemberFailed
 from ._options import parse

@@ -14,7 +14,7 @@ import signal
 import sys
 
 from agentbus import Agent, Node, StreamLimits
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 
 from ._alarm_agent import AlarmDesk
 from ._detector import Detector

@@ -33,8 +33,8 @@ def run(options: Namespace) -> int:
     from agentbus import AgentBusError
     from agentbus.demos._signals import interruptible
     from agentbus.demos.selfhealing._child_processes import MemberFailed
+    from agentbus.observability._log_setup import configure
     from agentbus.observability._terminal import json_text
-    from agentbus.observability.logs import configure
 
     from ._approval_prompt import Person
     from ._run_history import Story

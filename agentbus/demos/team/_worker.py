@@ -16,7 +16,7 @@ from agentbus import Node
 from agentbus.conversations import Model, Part, Session
 from agentbus.demos.selfhealing._parent_pipe import Parent
 from agentbus.membership import Membership, local
-from agentbus.observability.logs import configure
+from agentbus.observability._log_setup import configure
 from agentbus.security.approvals import Approvals
 
 from ._agents import Worker

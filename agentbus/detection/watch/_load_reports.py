@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import islice
 
-from ...observability.statistics import AgentStatistics
+from ...observability._counters import AgentStatistics
 from ._model import Load
 from ._rates import Rates
 

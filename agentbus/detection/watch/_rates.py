@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from hashlib import blake2s
 
 from ...faults import ERRING, OVERLOADED, SLOW
-from ...observability.statistics import AgentStatistics, NodeStatistics
+from ...observability._counters import AgentStatistics, NodeStatistics
 from ...peers import PeerId
 from ._config import WatchConfig
 from ._model import ERRORS, LATENCY, QUEUE, Load, Measured

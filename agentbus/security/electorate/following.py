@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 
 from ...errors import AgentBusError, Unauthorized
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from ...transports.transport import Consumption, StoredMessage, Transport
 from .chain import Electorate
 

@@ -17,8 +17,8 @@ from typing import SupportsBytes, TypeVar
 from weakref import ref
 
 from ...errors import StorageFailed
-from ...observability.loggers import get_logger
-from ...observability.tracebacks import traced
+from ...observability._loggers import get_logger
+from ...observability._tracebacks import traced
 from ..stored import AMONG, EXPECTED, MESSAGE_ID, TTL
 from ..transport import (
     NO_RESPONDERS,

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...errors import ConnectionFailed
-from ...observability.tracebacks import traced
+from ...observability._tracebacks import traced
 
 QUIET_S = 1.0
 """Seconds between two log lines of one kind."""

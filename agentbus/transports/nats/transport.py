@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ..._subjects import check_name, check_subject
 from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
-from ...observability.loggers import get_logger
+from ...observability._loggers import get_logger
 from ..transport import (
     ConsumerSpec,
     Consumption,

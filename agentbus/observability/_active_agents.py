@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from .statistics import AgentStatistics
+    from ._counters import AgentStatistics
 
 AT_ONCE = 1_000
 """Agents that one look may always take."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from traceback import format_exception
 from typing import Any
 
+from ._loggers import used_structlog
 from ._terminal import printable_lines
-from .loggers import used_structlog
 
 
 def traced(error: BaseException | None) -> dict[str, Any]:
