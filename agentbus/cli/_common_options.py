@@ -56,7 +56,7 @@ def settle(arguments: Namespace) -> None:
     arguments.realm = arguments.realm or arguments.default_realm
     if not file:
         return
-    from agentbus.security.identity import Identity
+    from agentbus.security._identity import Identity
 
     identity = Identity.load(file)
     if given["realm"] not in (None, identity.realm):

@@ -10,7 +10,7 @@ Needs the extra ``security``: ``pip install 'agentbus-network[security]'``.
 
 from __future__ import annotations
 
-from .missing import MissingPackage
+from ._missing_extra import MissingPackage
 
 try:
     import nacl  # noqa: F401 # pyright: ignore[reportUnusedImport]
@@ -18,12 +18,12 @@ try:
 except ModuleNotFoundError as error:
     raise MissingPackage(error) from None
 
-from .credentials import Credentials, RealmFile
-from .enrolling import Issuers, signed_enrolment, verified_enrolment
-from .guard import Guard, GuardCounters
-from .identity import Identity
-from .keys import KeyPair, Kind, key_of, public_nkey, verified
-from .model import Enrolment
+from ._credentials import Credentials, RealmFile
+from ._enrolment_signatures import Issuers, signed_enrolment, verified_enrolment
+from ._frame_guard import Guard, GuardCounters
+from ._identity import Identity
+from ._keys import KeyPair, Kind, key_of, public_nkey, verified
+from ._model import Enrolment
 
 __all__ = [
     "Credentials",

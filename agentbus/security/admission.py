@@ -23,7 +23,7 @@ from hashlib import sha256
 from typing import Literal, NamedTuple, Protocol
 
 from ..errors import ConfigurationError
-from .keys import KEY_BYTES, KeyPair, verified
+from ._keys import KEY_BYTES, KeyPair, verified
 
 VOUCHER = b"agentbus voucher v2\0"
 JOIN = b"agentbus join v1\0"

@@ -15,10 +15,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from ..errors import AgentBusError, ConfigurationError
-from ..security.identity import Identity
-from ..security.keys import KeyPair
-from ..security.realm.folder import RealmFolder
-from ..security.realm.issuing import Wanted
+from ..security._identity import Identity
+from ..security._keys import KeyPair
+from ..security.realm._folder import RealmFolder
+from ..security.realm._identity_issuer import Wanted
 from ..transports.transport import Headers
 from .cluster import ASK_S, Cluster
 

@@ -28,7 +28,7 @@ NEEDED = (
     "agentbus.observability._log_setup",
     "agentbus.runtime._run",
     "agentbus.security",
-    "agentbus.security.realm.folder",
+    "agentbus.security.realm._folder",
     "agentbus.transports.memory",
     "agentbus.transports.nats",
     "agentbus.transports.server",

@@ -16,11 +16,11 @@ from agentbus.cli._main import main
 from agentbus.errors import ConfigurationError
 from agentbus.security import Credentials, KeyPair
 from agentbus.security.admission import Admitted, Application, Quorum
-from agentbus.security.enroller.tokens import read_application, read_voucher
-from agentbus.security.realm.books import read_books
-from agentbus.security.realm.certificates import hosts_of
-from agentbus.security.realm.demands import Demands, read_demands
-from agentbus.security.realm.folder import RealmFolder
+from agentbus.security.enroller._one_time_tokens import read_application, read_voucher
+from agentbus.security.realm._admission_config import Demands, read_demands
+from agentbus.security.realm._certificates import hosts_of
+from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._registry_file import read_books
 
 
 @pytest.fixture(autouse=True)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import Unauthorized
-from agentbus.security.realm.demands import Demands, read_demands
-from agentbus.security.realm.folder import RealmFolder
+from agentbus.security.realm._admission_config import Demands, read_demands
+from agentbus.security.realm._folder import RealmFolder
 from agentbus.transports.nats.transport import NatsTransport
 from tests.cli.commands import agentbus, end, line, running
 from tests.transports.server_world import alive, until
@@ -37,7 +37,7 @@ async def test_the_realm_stays_and_the_server_goes(tmp_path: Path) -> None:
 
 
 async def let_in_without_an_identity(url: str, realm: RealmFolder) -> bool:
-    from agentbus.security.trust import trusting
+    from agentbus.security._tls import trusting
 
     transport = NatsTransport(url, tls=trusting(realm.public), tls_first=True, user="agentbus", password="guessed")
     try:

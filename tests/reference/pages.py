@@ -193,12 +193,12 @@ PAGES: Mapping[str, Page] = {
     "realm": Page(
         "Realms of identities",
         (
-            "agentbus.security.realm.folder:create",
-            "agentbus.security.realm.folder:RealmFolder",
-            "agentbus.security.realm.permissions:Layout",
-            "agentbus.security.realm.issuing:Wanted",
-            "agentbus.security.realm.serving:serve_realm",
-            "agentbus.security.enroller.service:Enroller",
+            "agentbus.security.realm._folder:create",
+            "agentbus.security.realm._folder:RealmFolder",
+            "agentbus.security.realm._permissions:Layout",
+            "agentbus.security.realm._identity_issuer:Wanted",
+            "agentbus.security.realm._server_process:serve_realm",
+            "agentbus.security.enroller._service:Enroller",
         ),
         "What `agentbus realm`, `agentbus identity` and `agentbus server --secure` do, for programs.",
     ),

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError
+from agentbus.security._keys import KeyPair
 from agentbus.security.admission import (
     Admission,
     Admitted,
@@ -27,7 +28,6 @@ from agentbus.security.admission import (
     solve,
     vouch,
 )
-from agentbus.security.keys import KeyPair
 
 
 def pair(number: int) -> KeyPair:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from agentbus.errors import Refused, Unauthorized
+from agentbus.security._keys import KeyPair
 from agentbus.security.admission import Admitted, AllOf, Application, Declined, Probation, Quota, vouch
 from agentbus.security.electorate import (
     Electorate,
@@ -21,8 +22,7 @@ from agentbus.security.electorate import (
     signed_epoch_set,
     verified_epoch_set,
 )
-from agentbus.security.electorate.codec import MAX_SEATS, digest
-from agentbus.security.keys import KeyPair
+from agentbus.security.electorate._codec import MAX_SEATS, digest
 
 ISSUER, STRANGER = KeyPair(b"i" * 32), KeyPair(b"x" * 32)
 

@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.errors import StorageFailed
-from agentbus.security import pages as module
-from agentbus.security.durable_claims import Claim
-from agentbus.security.pages import MAX_STREAMS, PAGE_BYTES, Page, SharedPage
+from agentbus.security import _replay_pages as module
+from agentbus.security._replay_claims import Claim
+from agentbus.security._replay_pages import MAX_STREAMS, PAGE_BYTES, Page, SharedPage
 
 HANDLED = (Claim.FIRST, Claim.AGAIN)
 

@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from agentbus.errors import AgentBusError, StorageFailed
-from agentbus.security import positions as module
-from agentbus.security.durable_claims import Claim, Claims
-from agentbus.security.pages import Page
-from agentbus.security.positions import Delivery, Positions, page_of
+from agentbus.security import _replay_claim_store as module
+from agentbus.security._replay_claim_store import Delivery, Positions, page_of
+from agentbus.security._replay_claims import Claim, Claims
+from agentbus.security._replay_pages import Page
 from agentbus.transports import open_transport
 from agentbus.transports.transport import Headers, Transport
 from tests.waiting import until

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from agentbus.errors import StorageFailed
-from agentbus.security.durable_claims import MAX_OPEN, Claim, Claims
-from agentbus.security.replay import WINDOW, Replays, StreamKey, Window
+from agentbus.security._replay_claims import MAX_OPEN, Claim, Claims
+from agentbus.security._replay_protection import WINDOW, Replays, StreamKey, Window
 
 STREAM: StreamKey = ("ear", 1, "hall", "city.ev.x")
 KEY = bytes(32)

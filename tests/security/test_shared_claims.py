@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.security.durable_claims import Claim, Claims, Shared
+from agentbus.security._replay_claims import Claim, Claims, Shared
 
 NODES = ("a", "b")
 NUMBERS = st.sampled_from([1, 1, 2, 4098, 9000])

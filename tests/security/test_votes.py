@@ -12,9 +12,9 @@ from agentbus.faults import LYING, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.membership import Membership, local
 from agentbus.peers import Standing
+from agentbus.security._keys import KeyPair
 from agentbus.security.admission import Admitted, Application, Quota, vouch
 from agentbus.security.electorate import Electorate, Register
-from agentbus.security.keys import KeyPair
 from agentbus.testing import Simulation
 
 ISSUER = KeyPair(b"i" * 32)

@@ -11,10 +11,10 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Node
 from agentbus.errors import AgentBusError, ServerFailed
 from agentbus.security import Credentials, Identity, KeyPair
-from agentbus.security.enroller.service import Enroller
-from agentbus.security.realm.folder import ENROLLER, RealmFolder, create
-from agentbus.security.realm.issuing import Wanted
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.enroller._service import Enroller
+from agentbus.security.realm._folder import ENROLLER, RealmFolder, create
+from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
 from agentbus.testing.cluster import free_ports
 from agentbus.transports.nats.transport import NatsTransport

@@ -14,7 +14,7 @@ from ._init_options import add_contents, buckets_of
 from ._realm_sync import pushed, take_over
 
 if TYPE_CHECKING:
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 
@@ -61,7 +61,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Runs the act."""
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
     contents = ("bucket", "job", "escrow", "remove_bucket", "remove_job", "remove_escrow", "room")
     given = [name for name in contents if getattr(arguments, name)]
@@ -94,8 +94,8 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     import asyncio
     from time import time
 
-    from agentbus.security.realm.changing import beside, without
-    from agentbus.security.realm.pushing import delete_data
+    from agentbus.security.realm._layout_changes import beside, without
+    from agentbus.security.realm._server_updates import delete_data
 
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
@@ -128,7 +128,7 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
     from time import time
 
     from agentbus.observability import _log_setup as logs
-    from agentbus.security.realm.growing import grow
+    from agentbus.security.realm._cluster_migration import grow
 
     logs.configure("error")
     streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))

@@ -13,9 +13,9 @@ from .._common_options import whole_seconds
 from .._error_output import UsageError
 
 if TYPE_CHECKING:
-    from agentbus.security.realm.demands import Demands
-    from agentbus.security.realm.folder import RealmFolder
-    from agentbus.security.realm.permissions import Layout
+    from agentbus.security.realm._admission_config import Demands
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._permissions import Layout
 
 WORDS = ("bucket", "job", "escrow", "admit", "quota", "probation")
 
@@ -80,7 +80,7 @@ def buckets_of(words: Iterable[str]) -> dict[str, list[str]]:
 
 def layout_of(arguments: Namespace) -> Layout:
     """The `Layout` that the words say."""
-    from agentbus.security.realm.permissions import Layout
+    from agentbus.security.realm._permissions import Layout
 
     buckets = buckets_of(("checkpoints", *arguments.bucket))
     return Layout(
@@ -90,7 +90,7 @@ def layout_of(arguments: Namespace) -> Layout:
 
 def demands_of(arguments: Namespace) -> Demands:
     """The `Demands` that the words say."""
-    from agentbus.security.realm.demands import JOIN_KEY, Demands
+    from agentbus.security.realm._admission_config import JOIN_KEY, Demands
 
     return Demands(admit=tuple(arguments.admit) or (JOIN_KEY,), quota=arguments.quota, probation_s=arguments.probation)
 
@@ -102,7 +102,7 @@ def given(arguments: Namespace) -> list[str]:
 
 def check_founded(arguments: Namespace, realm: RealmFolder) -> None:
     """Raises `UsageError` for words that a realm which is there already does not follow: they make none anew."""
-    from agentbus.security.realm.demands import read_demands
+    from agentbus.security.realm._admission_config import read_demands
 
     wished, made = layout_of(arguments), realm.state.layout
     asked, demanded = demands_of(arguments), read_demands(realm.enroller)

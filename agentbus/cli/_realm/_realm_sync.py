@@ -9,7 +9,7 @@ from agentbus.observability._terminal import shell_command
 from .._output import note
 
 if TYPE_CHECKING:
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
 
 def take_over(realm: RealmFolder, now_s: int) -> bool:
@@ -18,7 +18,7 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
 
     from agentbus.errors import NotConnected
     from agentbus.observability import _log_setup as logs
-    from agentbus.security.realm import pushing
+    from agentbus.security.realm import _server_updates as pushing
 
     logs.configure("error")
     try:
@@ -40,7 +40,7 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
 
     from agentbus.errors import NotConnected
     from agentbus.observability import _log_setup as logs
-    from agentbus.security.realm.pushing import push, untold
+    from agentbus.security.realm._server_updates import push, untold
 
     logs.configure("error")
     command = shell_command("agentbus", "realm", "push", realm.folder)

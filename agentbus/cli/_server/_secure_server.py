@@ -18,7 +18,7 @@ from .._realm._init_options import check_founded, demands_of, files_of, layout_o
 from .._subcommands import tell
 
 if TYPE_CHECKING:
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
 
 SOON = timedelta(days=30)
@@ -37,9 +37,9 @@ def serve_secure(arguments: Namespace) -> int:
 
 
 def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
-    from agentbus.security.realm.folder import RealmFolder, create
-    from agentbus.security.realm.server_files import ServerLimits
-    from agentbus.security.realm.state import REALM
+    from agentbus.security.realm._folder import RealmFolder, create
+    from agentbus.security.realm._server_config import ServerLimits
+    from agentbus.security.realm._state import REALM
     from agentbus.transports.embedded.guardian import free_port
 
     where = folder / "realm"
@@ -63,7 +63,7 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
 
 def _warn(realm: RealmFolder) -> None:
     """Says so when the server's certificate ends soon: then nobody connects any more."""
-    from agentbus.security.realm.certificates import end_of
+    from agentbus.security.realm._certificates import end_of
 
     left = end_of(realm.certificate) - datetime.now(UTC)
     if left < SOON:
@@ -75,10 +75,10 @@ async def _serve(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
     from agentbus.runtime._run import until_stopped
-    from agentbus.security.enroller.service import Enroller
-    from agentbus.security.identity import Identity
-    from agentbus.security.realm.folder import ENROLLER
-    from agentbus.security.realm.serving import serve_realm
+    from agentbus.security._identity import Identity
+    from agentbus.security.enroller._service import Enroller
+    from agentbus.security.realm._folder import ENROLLER
+    from agentbus.security.realm._server_process import serve_realm
 
     logs.configure("warning")
 

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import SchemaMismatch, Unauthorized
 from agentbus.messaging._serialization import SEALED, decode_frame
-from agentbus.security.codec import decode_enrolment
-from agentbus.security.guard import Guard
-from agentbus.security.keys import SIGNATURE_BYTES, public_nkey
-from agentbus.security.signing import parsed
+from agentbus.security._codec import decode_enrolment
+from agentbus.security._frame_guard import Guard
+from agentbus.security._keys import SIGNATURE_BYTES, public_nkey
+from agentbus.security._signed_frames import parsed
 
 if TYPE_CHECKING:
-    from agentbus.security.identity import Identity
+    from agentbus.security._identity import Identity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,10 +20,10 @@ from .._subcommands import Act, add_acts, tell
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from agentbus.security.credentials import Credentials
-    from agentbus.security.keys import KeyPair
-    from agentbus.security.realm.folder import RealmFolder
-    from agentbus.security.realm.issuing import Wanted
+    from agentbus.security._credentials import Credentials
+    from agentbus.security._keys import KeyPair
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._identity_issuer import Wanted
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -69,7 +69,7 @@ def _file(parser: ArgumentParser) -> None:
 
 
 def _new(arguments: Namespace) -> int:
-    from agentbus.security.keys import KeyPair
+    from agentbus.security._keys import KeyPair
 
     pair = KeyPair.create()
     pair.save(arguments.file)
@@ -78,8 +78,8 @@ def _new(arguments: Namespace) -> int:
 
 
 def _show(arguments: Namespace) -> int:
-    from agentbus.security.credentials import Credentials, read_secret
-    from agentbus.security.keys import KeyPair
+    from agentbus.security._credentials import Credentials, read_secret
+    from agentbus.security._keys import KeyPair
 
     text = read_secret(arguments.file, "agentbus identity new makes one")
     if not text.lstrip().startswith("{"):
@@ -145,9 +145,9 @@ def _request_words(parser: ArgumentParser) -> None:
 
 
 def _request(arguments: Namespace) -> int:
-    from agentbus.security.credentials import Credentials
-    from agentbus.security.enroller.tokens import write_application
-    from agentbus.security.keys import KeyPair
+    from agentbus.security._credentials import Credentials
+    from agentbus.security._keys import KeyPair
+    from agentbus.security.enroller._one_time_tokens import write_application
 
     pair, realm = KeyPair.load(arguments.key), Credentials.load(arguments.joiner).realm.realm
     wanted = _said(arguments, pair)
@@ -157,7 +157,7 @@ def _request(arguments: Namespace) -> int:
 
 
 def _asked(wanted: Wanted, realm: str) -> dict[str, Any]:
-    from agentbus.security.keys import public_nkey
+    from agentbus.security._keys import public_nkey
 
     return {
         "realm": realm,
@@ -181,10 +181,10 @@ def _vouch_words(parser: ArgumentParser) -> None:
 def _vouch(arguments: Namespace) -> int:
     from time import time
 
+    from agentbus.security._credentials import Credentials
     from agentbus.security.admission import vouch
-    from agentbus.security.credentials import Credentials
-    from agentbus.security.electorate.model import VOTERS
-    from agentbus.security.enroller.tokens import read_application, write_voucher
+    from agentbus.security.electorate._model import VOTERS
+    from agentbus.security.enroller._one_time_tokens import read_application, write_voucher
 
     member, asked = Credentials.load(arguments.identity), read_application(arguments.request)
     if asked.realm != member.realm.realm:
@@ -235,7 +235,7 @@ def _enroll_words(parser: ArgumentParser) -> None:
 def _enroll(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.keys import KeyPair
+    from agentbus.security._keys import KeyPair
 
     by_hand, over_bus = arguments.realm_dir is not None, arguments.joiner is not None
     if by_hand == over_bus:
@@ -259,7 +259,7 @@ def _enroll(arguments: Namespace) -> int:
             pair.save(pending)
 
     if by_hand:
-        from agentbus.security.realm.folder import RealmFolder
+        from agentbus.security.realm._folder import RealmFolder
 
         realm = RealmFolder(arguments.realm_dir)
         realm.check(wanted)
@@ -276,8 +276,8 @@ def _enroll(arguments: Namespace) -> int:
 
 def _wanted(arguments: Namespace, pair: KeyPair) -> Wanted:
     """What is asked for: as the words say, or an application, or a token."""
-    from agentbus.security.enroller.tokens import read_application, read_token
-    from agentbus.security.realm.issuing import Wanted
+    from agentbus.security.enroller._one_time_tokens import read_application, read_token
+    from agentbus.security.realm._identity_issuer import Wanted
 
     if arguments.token is not None:
         token = read_token(arguments.token)[1]
@@ -292,7 +292,7 @@ def _wanted(arguments: Namespace, pair: KeyPair) -> Wanted:
 
 def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
     """What is asked for, as the words say."""
-    from agentbus.security.realm.issuing import Wanted
+    from agentbus.security.realm._identity_issuer import Wanted
 
     return Wanted(
         key=pair.key,
@@ -310,11 +310,11 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
 
     from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
+    from agentbus.security._credentials import Credentials, read_secret
+    from agentbus.security._enrolment_renewal import Showing, join
+    from agentbus.security._identity import Identity
     from agentbus.security.admission import Challenge
-    from agentbus.security.credentials import Credentials, read_secret
-    from agentbus.security.enroller.tokens import read_token, read_voucher
-    from agentbus.security.identity import Identity
-    from agentbus.security.renewing import Showing, join
+    from agentbus.security.enroller._one_time_tokens import read_token, read_voucher
 
     joiner = Credentials.load(arguments.joiner)
     key = arguments.join_key
@@ -345,10 +345,10 @@ def _rotate(arguments: Namespace) -> int:
     from agentbus.errors import DeadlineExceeded
     from agentbus.observability import _log_setup as logs
     from agentbus.runtime._node import Node
-    from agentbus.security.credentials import Credentials
-    from agentbus.security.identity import Identity
-    from agentbus.security.keys import KeyPair
-    from agentbus.security.renewing import renewed
+    from agentbus.security._credentials import Credentials
+    from agentbus.security._enrolment_renewal import renewed
+    from agentbus.security._identity import Identity
+    from agentbus.security._keys import KeyPair
 
     held, fresh = Credentials.load(arguments.file), KeyPair.create()
     logs.configure("error")
@@ -377,8 +377,8 @@ def _revoke_words(parser: ArgumentParser) -> None:
 def _revoke(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.credentials import Credentials
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security._credentials import Credentials
+    from agentbus.security.realm._folder import RealmFolder
 
     path = Path(arguments.who)
     realm = RealmFolder(arguments.realm_dir)
@@ -403,8 +403,8 @@ def _revoke(arguments: Namespace) -> int:
 def _keys_of(realm: RealmFolder, who: str) -> list[str]:
     """The public key that was named, or all those of the node. Raises `ConfigurationError`."""
     from agentbus.errors import ConfigurationError
-    from agentbus.security.keys import Kind, key_of, public_nkey
-    from agentbus.security.realm.books import read_books
+    from agentbus.security._keys import Kind, key_of, public_nkey
+    from agentbus.security.realm._registry_file import read_books
 
     books = read_books(realm.enroller)
     if found := books.keys_of(who):

@@ -82,7 +82,7 @@ def _init_words(parser: ArgumentParser) -> None:
 def _init(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.realm.folder import create
+    from agentbus.security.realm._folder import create
 
     realm = create(
         arguments.folder,
@@ -101,10 +101,10 @@ def _init(arguments: Namespace) -> int:
 def _show(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.realm.books import read_books
-    from agentbus.security.realm.certificates import end_of
-    from agentbus.security.realm.demands import read_demands
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._admission_config import read_demands
+    from agentbus.security.realm._certificates import end_of
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._registry_file import read_books
 
     realm = RealmFolder(arguments.folder)
     public, demands = realm.public, read_demands(realm.enroller)
@@ -135,7 +135,7 @@ def _show(arguments: Namespace) -> int:
 def _push(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
@@ -160,8 +160,8 @@ def _renew(arguments: Namespace) -> int:
     from time import time
 
     from agentbus.observability import _log_setup as logs
-    from agentbus.security.realm.folder import RealmFolder
-    from agentbus.security.realm.pushing import reload
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._server_updates import reload
 
     logs.configure("error")
     realm = RealmFolder(arguments.folder)
@@ -184,7 +184,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
 def _rotate(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.realm._folder import RealmFolder
 
     realm = RealmFolder(arguments.folder)
     if arguments.role not in realm.public.roles:
@@ -216,8 +216,8 @@ def _token_words(parser: ArgumentParser) -> None:
 def _token(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.enroller.tokens import make_token
-    from agentbus.security.realm.folder import RealmFolder
+    from agentbus.security.enroller._one_time_tokens import make_token
+    from agentbus.security.realm._folder import RealmFolder
 
     realm = RealmFolder(arguments.folder)
     token = make_token(

@@ -92,7 +92,7 @@ def _keys(envelope: bytes) -> Iterator[bytes]:
     """The keys that an envelope names, as far as their signatures are valid."""
     payload, signatures = decode_envelope(envelope)
     for signature in signatures:
-        from agentbus.security.keys import key_of, verified  # an extra, which unsigned statements do not need
+        from agentbus.security._keys import key_of, verified  # an extra, which unsigned statements do not need
 
         with suppress(ConfigurationError):
             if verified(key := key_of(signature.key_id), signable(payload), signature.value):

@@ -109,7 +109,7 @@ async def _broker(plan: Plan, folder: Path) -> AsyncGenerator[Callable[[str], Se
     """A broker, for as long as the context is open; gives the arguments that tell a learner how to reach it."""
     if plan.secure:
         from agentbus.demos._temporary_realm import secured  # which needs the extra
-        from agentbus.security.realm.permissions import Layout
+        from agentbus.security.realm._permissions import Layout
 
         async with secured(folder, Layout(realm=REALM)) as keys:
             files = {name: str(keys.identity(name, ("membership", name))) for name in plan.names}

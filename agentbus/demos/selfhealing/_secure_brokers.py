@@ -9,7 +9,7 @@ from pathlib import Path
 from agentbus import Agent, Node
 from agentbus.demos._temporary_realm import Secured, secured
 from agentbus.security import Identity
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.realm._permissions import Layout
 from agentbus.testing import Cluster
 
 from ._plan import AGENTS, JOB, REALM, Plan

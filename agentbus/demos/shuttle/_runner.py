@@ -84,7 +84,7 @@ async def run(plan: Plan, url: str | None, folder: Path, screen: Screen) -> Verd
     if plan.secure:
         from agentbus.demos._temporary_realm import secured
         from agentbus.security import Identity  # which need the extra
-        from agentbus.security.realm.permissions import Layout
+        from agentbus.security.realm._permissions import Layout
 
         async with secured(folder, Layout(realm=realm), streams=LIMITS) as keys:
             identity = Identity.load(keys.identity("watch", ["viewer"]))

@@ -20,7 +20,7 @@ Why it is so:
 
 from __future__ import annotations
 
-from .codec import (
+from ._codec import (
     AnswerReply,
     AnswerRequest,
     ApprovalDecided,
@@ -30,10 +30,10 @@ from .codec import (
     WaitingRequest,
     answer_to,
 )
-from .config import ApprovalsConfig
-from .model import Answer, Outcome
-from .service import Approvals
-from .signing import signed_answer, verified_answer
+from ._config import ApprovalsConfig
+from ._model import Answer, Outcome
+from ._service import Approvals
+from ._signatures import signed_answer, verified_answer
 
 __all__ = [
     "Answer",

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ..credentials import read_secret
-from ..keys import Kind
-from . import server_files
-from .certificates import end_of
-from .folder import RealmFolder
-from .jwt import decode, revocations
-from .pushing import ask_servers, untold
+from .._credentials import read_secret
+from .._keys import Kind
+from . import _server_config as server_files
+from ._certificates import end_of
+from ._folder import RealmFolder
+from ._jwt import decode, revocations
+from ._server_updates import ask_servers, untold
 
 
 class Drift(NamedTuple):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from .config import Parameter, ScoreConfig
-from .machine import Scores
-from .model import Departed, Did, Introduced, Level, Moved
-from .service import Scorekeeper
+from ._config import Parameter, ScoreConfig
+from ._machine import Scores
+from ._model import Departed, Did, Introduced, Level, Moved
+from ._service import Scorekeeper
 
 __all__ = ["Departed", "Did", "Introduced", "Level", "Moved", "Parameter", "ScoreConfig", "Scorekeeper", "Scores"]

@@ -8,13 +8,13 @@
 
 from __future__ import annotations
 
-from .boxes import seal, unseal
-from .codec import GroupEpoch, GroupKeyRequest, Sealed
-from .config import GroupConfig
-from .groups import seal_for_group, unseal_in_group
-from .machine import GroupKeys, KeyRing
-from .model import Epoch
-from .service import GroupKeeper, GroupMember
+from ._codec import GroupEpoch, GroupKeyRequest, Sealed
+from ._config import GroupConfig
+from ._group_encryption import seal_for_group, unseal_in_group
+from ._machine import GroupKeys, KeyRing
+from ._model import Epoch
+from ._recipient_encryption import seal, unseal
+from ._service import GroupKeeper, GroupMember
 
 __all__ = [
     "Epoch",

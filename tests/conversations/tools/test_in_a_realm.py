@@ -10,9 +10,9 @@ from agentbus import Agent, Node
 from agentbus.conversations.tools import as_tool, find, tool
 from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm.folder import create
-from agentbus.security.realm.issuing import Wanted
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.realm._folder import create
+from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
 from agentbus.testing.cluster import free_ports
 from tests.security.approvals.world import ANNA, say, waiting

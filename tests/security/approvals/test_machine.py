@@ -12,9 +12,9 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 
 from agentbus.errors import Unauthorized
 from agentbus.security.approvals import Answer, ApprovalsConfig, Outcome, signed_answer, verified_answer
-from agentbus.security.approvals.codec import decode_answer
-from agentbus.security.approvals.machine import Docket
-from agentbus.security.approvals.model import Answered, Asked, Call, Decided, Gone, Refusal, Subject, Tick, Why
+from agentbus.security.approvals._codec import decode_answer
+from agentbus.security.approvals._machine import Docket
+from agentbus.security.approvals._model import Answered, Asked, Call, Decided, Gone, Refusal, Subject, Tick, Why
 
 from .world import ANNA, MALLORY
 

@@ -12,10 +12,10 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import Unauthorized
 from agentbus.security import Credentials
+from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.approvals import Approvals
-from agentbus.security.approvals.signing import Approvers
-from agentbus.security.realm.pushing import push
-from agentbus.security.renewing import renewed
+from agentbus.security.approvals._signatures import Approvers
+from agentbus.security.realm._server_updates import push
 from tests.cli.commands import agentbus
 from tests.transports.nats_world import until
 

@@ -15,12 +15,12 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Node
 from agentbus.errors import ConfigurationError, ServerFailed, Unauthorized
-from agentbus.security.credentials import read_secret, write_secret
-from agentbus.security.realm.certificates import SERVER_DAYS, end_of, hosts_of, server_certificate
-from agentbus.security.realm.folder import RealmFolder, create
-from agentbus.security.realm.permissions import Layout
-from agentbus.security.realm.pushing import push, reload
-from agentbus.security.trust import trusting
+from agentbus.security._credentials import read_secret, write_secret
+from agentbus.security._tls import trusting
+from agentbus.security.realm._certificates import SERVER_DAYS, end_of, hosts_of, server_certificate
+from agentbus.security.realm._folder import RealmFolder, create
+from agentbus.security.realm._permissions import Layout
+from agentbus.security.realm._server_updates import push, reload
 from tests.cli.commands import agentbus, end, line, running
 from tests.nats_server import free_port
 from tests.transports.nats_world import until

@@ -14,12 +14,12 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
 from agentbus.errors import AgentBusError, AgentStopped, ConfigurationError, Refused, StorageFailed, Unauthorized
-from agentbus.security.realm import growing
-from agentbus.security.realm.changing import beside, without
-from agentbus.security.realm.folder import RealmFolder, create
-from agentbus.security.realm.growing import grow
-from agentbus.security.realm.permissions import Layout, permissions
-from agentbus.security.realm.pushing import delete_data, push
+from agentbus.security.realm import _cluster_migration as growing
+from agentbus.security.realm._cluster_migration import grow
+from agentbus.security.realm._folder import RealmFolder, create
+from agentbus.security.realm._layout_changes import beside, without
+from agentbus.security.realm._permissions import Layout, permissions
+from agentbus.security.realm._server_updates import delete_data, push
 from agentbus.storage import Bucket
 from agentbus.transports.nats.transport import NatsTransport
 from tests.cli.commands import agentbus

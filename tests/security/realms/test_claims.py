@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import Unauthorized
 from agentbus.security import KeyPair, Kind
-from agentbus.security.realm.jwt import (
+from agentbus.security.realm._jwt import (
     AccountLimits,
     account_claims,
     decode,
@@ -21,7 +21,7 @@ from agentbus.security.realm.jwt import (
     revocations,
     user_claims,
 )
-from agentbus.security.realm.permissions import Layout, permissions
+from agentbus.security.realm._permissions import Layout, permissions
 
 OPERATOR, ACCOUNT, SIGNING, USER = (
     KeyPair(bytes([number]) * 32, kind)

@@ -7,7 +7,7 @@ import time
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
-from agentbus.security.renewing import renewed
+from agentbus.security._enrolment_renewal import renewed
 from tests.transports.nats_world import until
 
 from .world import Worker, Worlds

@@ -19,17 +19,17 @@ from agentbus.errors import Refused, StorageFailed, Unauthorized
 from agentbus.membership import Membership, local
 from agentbus.peers import PeerId
 from agentbus.security import Credentials, Identity, KeyPair, Kind
+from agentbus.security._enrolment_renewal import Showing, join, renewed
 from agentbus.security.admission import vouch
 from agentbus.security.electorate import EpochSet, signed_epoch_set
-from agentbus.security.electorate.following import epochs_stream, epochs_subject
-from agentbus.security.enroller.codec import encode_application
-from agentbus.security.enroller.publishing import Publisher
-from agentbus.security.enroller.tokens import make_token, read_token
-from agentbus.security.realm.books import BOOKS, open_books, read_books
-from agentbus.security.realm.demands import Demands
-from agentbus.security.realm.folder import ENROLLER, signing_key
-from agentbus.security.realm.issuing import Wanted
-from agentbus.security.renewing import Showing, join, renewed
+from agentbus.security.electorate._voter_set_follower import epochs_stream, epochs_subject
+from agentbus.security.enroller._codec import encode_application
+from agentbus.security.enroller._one_time_tokens import make_token, read_token
+from agentbus.security.enroller._voter_set_publisher import Publisher
+from agentbus.security.realm._admission_config import Demands
+from agentbus.security.realm._folder import ENROLLER, signing_key
+from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._registry_file import BOOKS, open_books, read_books
 from tests.transports.nats_world import until
 
 from ..test_votes import KIND, Ear, Says
@@ -152,7 +152,7 @@ async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_sa
 async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World) -> None:
     """As a process of its own, killed with SIGKILL while it issues."""
     member = world.identity("member")
-    kind = "enroller=agentbus.security.enroller.service:Enroller"
+    kind = "enroller=agentbus.security.enroller._service:Enroller"
     folder = world.realm.enroller
     words = ["run", "--identity", str(folder / ENROLLER), kind, "--set", f"folder={folder}"]
     async with Node(identity=member):

@@ -11,6 +11,8 @@ import pytest
 
 from agentbus.errors import AgentBusError, Busy, ConfigurationError, Refused, Unauthorized
 from agentbus.security import KeyPair, Kind, RealmFile, verified_enrolment
+from agentbus.security._codec import decode_enrolment
+from agentbus.security._keys import KEY_BYTES, SIGNATURE_BYTES
 from agentbus.security.admission import (
     Admission,
     AllOf,
@@ -23,12 +25,10 @@ from agentbus.security.admission import (
     solve,
     vouch,
 )
-from agentbus.security.codec import decode_enrolment
 from agentbus.security.electorate import Member, Register
-from agentbus.security.electorate.codec import MAX_BYTES, MAX_SEATS
-from agentbus.security.enroller import deciding
-from agentbus.security.enroller.admission import StillEnrolled, Terms
-from agentbus.security.enroller.codec import (
+from agentbus.security.electorate._codec import MAX_BYTES, MAX_SEATS
+from agentbus.security.enroller import _decisions as deciding
+from agentbus.security.enroller._codec import (
     EnrolmentRequest,
     application_of,
     decode_request,
@@ -36,14 +36,14 @@ from agentbus.security.enroller.codec import (
     encode_request,
     encode_wish,
 )
-from agentbus.security.enroller.deciding import TOKEN, Desk, Standing
-from agentbus.security.enroller.model import NEWCOMER, RENEWAL, Proofs, Token, Wish
-from agentbus.security.keys import KEY_BYTES, SIGNATURE_BYTES
-from agentbus.security.realm import books as books_module
-from agentbus.security.realm.books import BOOKS, Books, open_books, read_books
-from agentbus.security.realm.issuing import MAX_NODE, REENTRY_S, Issued, Wanted, issue, issue_with_reentry
-from agentbus.security.realm.jwt import decode
-from agentbus.security.realm.permissions import ROLES
+from agentbus.security.enroller._decisions import TOKEN, Desk, Standing
+from agentbus.security.enroller._enrolment_rules import StillEnrolled, Terms
+from agentbus.security.enroller._model import NEWCOMER, RENEWAL, Proofs, Token, Wish
+from agentbus.security.realm import _registry_file as books_module
+from agentbus.security.realm._identity_issuer import MAX_NODE, REENTRY_S, Issued, Wanted, issue, issue_with_reentry
+from agentbus.security.realm._jwt import decode
+from agentbus.security.realm._permissions import ROLES
+from agentbus.security.realm._registry_file import BOOKS, Books, open_books, read_books
 
 NOW = 1_000_000
 SECRET = "the-join-key-that-nobody-is-told"

@@ -13,15 +13,15 @@ import pytest
 from agentbus import Node
 from agentbus.errors import ConfigurationError, Refused
 from agentbus.security import Identity
+from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.electorate import Member
-from agentbus.security.electorate.codec import MAX_SEATS
-from agentbus.security.enroller import publishing
-from agentbus.security.enroller.service import Enroller
-from agentbus.security.realm.books import open_books
-from agentbus.security.realm.demands import Demands
-from agentbus.security.realm.folder import ENROLLER
-from agentbus.security.realm.pushing import push
-from agentbus.security.renewing import renewed
+from agentbus.security.electorate._codec import MAX_SEATS
+from agentbus.security.enroller import _voter_set_publisher as publishing
+from agentbus.security.enroller._service import Enroller
+from agentbus.security.realm._admission_config import Demands
+from agentbus.security.realm._folder import ENROLLER
+from agentbus.security.realm._registry_file import open_books
+from agentbus.security.realm._server_updates import push
 from tests.transports.nats_world import until
 
 from .test_electorates import by_key, come, voters, vouched

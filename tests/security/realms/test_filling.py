@@ -10,7 +10,8 @@ from agentbus.agents._context import Context
 from agentbus.errors import StorageFailed
 from agentbus.messaging import _durable_streams as streams
 from agentbus.messaging._serialization import SEALED, Frame, encode_frame, full_name
-from agentbus.security import pages, positions
+from agentbus.security import _replay_claim_store as positions
+from agentbus.security import _replay_pages as pages
 from tests.waiting import until
 
 from .world import World

@@ -10,10 +10,10 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
 from agentbus.security import Credentials, KeyPair, Kind, verified_enrolment
-from agentbus.security.realm.folder import ENROLLER, FORMER_S, RealmFolder, create
-from agentbus.security.realm.issuing import Wanted
-from agentbus.security.realm.permissions import Layout
-from agentbus.security.realm.pushing import push
+from agentbus.security.realm._folder import ENROLLER, FORMER_S, RealmFolder, create
+from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._permissions import Layout
+from agentbus.security.realm._server_updates import push
 from tests.transports.nats_world import until
 
 from .world import Worker, World

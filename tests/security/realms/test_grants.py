@@ -13,13 +13,13 @@ import pytest
 
 from agentbus.errors import Unauthorized
 from agentbus.security import Credentials, KeyPair, RealmFile
-from agentbus.security.enroller.codec import EnrolmentGrant, EnrolmentRequest, encode_grant
-from agentbus.security.keys import Kind
-from agentbus.security.realm.folder import RealmFolder, create
-from agentbus.security.realm.issuing import Issued, Wanted, issue
-from agentbus.security.realm.jwt import AccountLimits, account_claims, decode, encode
-from agentbus.security.realm.permissions import Layout
-from agentbus.security.renewing import renewed
+from agentbus.security._enrolment_renewal import renewed
+from agentbus.security._keys import Kind
+from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest, encode_grant
+from agentbus.security.realm._folder import RealmFolder, create
+from agentbus.security.realm._identity_issuer import Issued, Wanted, issue
+from agentbus.security.realm._jwt import AccountLimits, account_claims, decode, encode
+from agentbus.security.realm._permissions import Layout
 
 Grants = Callable[[bytes], EnrolmentGrant]
 """What is answered to a wish."""

@@ -15,8 +15,8 @@ from agentbus.agents._context import Context
 from agentbus.errors import ConfigurationError, NotConnected, Unauthorized
 from agentbus.membership import Membership, local
 from agentbus.security import Credentials, Identity, KeyPair, RealmFile
-from agentbus.security.realm.pushing import push
-from agentbus.security.renewing import RenewalConfig
+from agentbus.security._enrolment_renewal import RenewalConfig
+from agentbus.security.realm._server_updates import push
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.nats.transport import NatsTransport

@@ -13,10 +13,10 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import ConfigurationError, NotConnected, Refused, Unauthorized
 from agentbus.security import Credentials, Identity, KeyPair
+from agentbus.security._enrolment_renewal import RenewalConfig, renewed
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm.folder import RealmFolder
-from agentbus.security.realm.pushing import push, take_over, untold
-from agentbus.security.renewing import RenewalConfig, renewed
+from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._server_updates import push, take_over, untold
 from tests.transports.nats_world import until
 
 from .world import World, Worlds, raises

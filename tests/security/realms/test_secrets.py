@@ -20,8 +20,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Node
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security import Credentials, Identity, KeyPair
-from agentbus.security.realm.folder import RealmFolder
-from agentbus.security.realm.pushing import push
+from agentbus.security.realm._folder import RealmFolder
+from agentbus.security.realm._server_updates import push
 from tests.cli.commands import agentbus, environment, line, python
 from tests.transports.nats_world import until
 
@@ -169,7 +169,7 @@ def test_importing_agentbus_needs_no_security_extra() -> None:
 
 async def test_push_is_made_with_a_user_that_lives_minutes(world: World) -> None:
     pair, jwt = world.realm.system_user(1_000)
-    from agentbus.security.realm.jwt import decode
+    from agentbus.security.realm._jwt import decode
 
     claims = decode(jwt)
     assert claims["exp"] == 1_300

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from agentbus import Node
-from agentbus.security.realm.books import read_books
+from agentbus.security.realm._registry_file import read_books
 from tests.transports.nats_world import until
 
 from .test_spy import EPOCHS, ESCROW, LEASES, LOG, SEEN, realm_of_spies, spied

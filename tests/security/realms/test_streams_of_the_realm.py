@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import StorageFailed
-from agentbus.security.enroller.service import CONTENT_S, TICK_S, Enroller
+from agentbus.security.enroller._service import CONTENT_S, TICK_S, Enroller
 from agentbus.transports.memory.transport import MemoryTransport
 from agentbus.transports.transport import StreamSpec
 from tests.virtual_loop import run_virtually

@@ -17,9 +17,9 @@ import pytest
 from agentbus import Node
 from agentbus.errors import AgentBusError, NotConnected
 from agentbus.security import Credentials, Identity
-from agentbus.security.realm.certificates import authority, server_certificate
-from agentbus.security.realm.folder import create
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.realm._certificates import authority, server_certificate
+from agentbus.security.realm._folder import create
+from agentbus.security.realm._permissions import Layout
 from tests.security.realms.world import World
 from tests.transports.nats_world import run_on_loopback
 

@@ -14,9 +14,9 @@ from agentbus import Agent, Node, on
 from agentbus.agents._context import Context
 from agentbus.errors import AgentStopped, ConfigurationError, Unauthorized
 from agentbus.market import EscrowClient, EscrowLedger, audit
-from agentbus.security.enroller.streams import stream_specs
-from agentbus.security.realm.folder import create
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.enroller._stream_specs import stream_specs
+from agentbus.security.realm._folder import create
+from agentbus.security.realm._permissions import Layout
 from agentbus.sharding import Journal, Outcome, collect
 from agentbus.storage import Bucket
 from agentbus.transports.transport import StreamLimits, Transport

@@ -17,11 +17,11 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Context, Node, on
 from agentbus.errors import AgentBusError, NotConnected
 from agentbus.security import Credentials, Identity, KeyPair
-from agentbus.security.enroller.service import Enroller
-from agentbus.security.realm.demands import Demands
-from agentbus.security.realm.folder import ENROLLER, RealmFolder, create
-from agentbus.security.realm.issuing import Wanted
-from agentbus.security.realm.permissions import Layout
+from agentbus.security.enroller._service import Enroller
+from agentbus.security.realm._admission_config import Demands
+from agentbus.security.realm._folder import ENROLLER, RealmFolder, create
+from agentbus.security.realm._identity_issuer import Wanted
+from agentbus.security.realm._permissions import Layout
 from tests.nats_server import START_S, binary, free_cluster_port, free_port
 
 

@@ -11,7 +11,8 @@ from nacl.signing import SigningKey
 
 from agentbus.errors import SchemaMismatch, Unauthorized
 from agentbus.security import KeyPair
-from agentbus.security.sealing import Sealed, boxes, seal, unseal
+from agentbus.security.sealing import Sealed, seal, unseal
+from agentbus.security.sealing import _recipient_encryption as boxes
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 
 ANNA, BERT, MALLORY = KeyPair(bytes(range(32))), KeyPair(bytes(31) + b"b"), KeyPair(bytes(31) + b"m")

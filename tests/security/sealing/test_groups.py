@@ -21,9 +21,9 @@ from agentbus.security.sealing import (
     seal_for_group,
     unseal_in_group,
 )
-from agentbus.security.sealing.codec import GroupEpoch
-from agentbus.security.sealing.groups import announced, context_of, handed, taken
-from agentbus.security.sealing.model import Asked, Hand, Learned, LeftOut, Members, Refusal, Tick, Why
+from agentbus.security.sealing._codec import GroupEpoch
+from agentbus.security.sealing._group_encryption import announced, context_of, handed, taken
+from agentbus.security.sealing._model import Asked, Hand, Learned, LeftOut, Members, Refusal, Tick, Why
 from examples.climate.v1.climate_pb2 import Reading
 
 KEEPER = KeyPair(bytes(31) + b"k")

@@ -1,0 +1,252 @@
+"""A node's identity: connects with its credentials, and replaces them without losing the connection.
+
+Use it as ``Node(identity=Identity.load("courier.id"), agents=[...])``. The credentials may change while the node runs:
+`Renewal` asks for new ones, or `agentbus identity enroll` writes the file anew. The next connection uses the newest.
+
+The broker refuses a node whose enrolment has ended because no enroller was there in time. The node then uses its
+`Reentry`, for a connection that may ask for a new enrolment and do nothing else.
+
+Invariants: the secret key never leaves the `KeyPair`; no connection is made without TLS; an expired identity raises a
+typed error that says what to do.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Self
+
+from ..agents._requests import Speaker
+from ..errors import AgentBusError, ConfigurationError, Unauthorized
+from ..runtime._node import Node
+from ..transports.nats.transport import Endpoint, NatsTransport
+from ._credentials import Credentials
+from ._enrolment_renewal import Renewal, RenewalConfig, renewed
+from ._enrolment_signatures import Issuers
+from ._frame_guard import Guard
+from ._tls import trusting
+from .electorate import Electorate
+from .electorate._voter_set_follower import Following
+from .sealing._content_keys import unsealed_key
+
+MAKERS = ("enroller", "operator")
+"""The roles that may create streams."""
+ANSWERERS = ("agent", "operator")
+"""The roles that may hear what all agents are asked."""
+FOLLOWERS = ("agent", "operator")
+"""The roles that may follow the realm's voter sets. The others know only the one that came with their enrolment."""
+
+
+class Identity:
+    """The identity of one node.
+
+    Args:
+        credentials: its credentials.
+        path: the file for renewed credentials; None: they are not stored.
+        renewal: when to renew them; None: never.
+        clock: seconds since 1970.
+        wire: creates the transport, with the arguments of `NatsTransport`; for example a subclass of it.
+
+    Attributes:
+        credentials: the newest credentials.
+        guard: signs the node's frames, and accepts only signed ones.
+        electorate: the identities with a vote, by the realm's newest voter set; none before the first is known.
+        renewals: how often the credentials were renewed here.
+    """
+
+    def __init__(
+        self,
+        credentials: Credentials,
+        *,
+        path: Path | None = None,
+        renewal: RenewalConfig | None = None,
+        clock: Callable[[], float] = time.time,
+        wire: Callable[..., NatsTransport] = NatsTransport,
+    ) -> None:
+        self.credentials = credentials
+        realm = credentials.realm
+        self.guard = Guard(
+            credentials.pair,
+            credentials.enrolment,
+            realm.issuers,
+            realm.realm,
+            former=realm.former_issuers,
+            clock=clock,
+        )
+        self.electorate = Electorate(self.realm, lambda: self.credentials.realm.keys_of("enroller"))
+        self._following = Following(self.electorate, self.realm, self.node)
+        self._following.take(credentials.epoch_set)
+        self.renewals = 0
+        self._path = path
+        self._seen: tuple[int, int] | None = None
+        self._clock = clock
+        self._wire = wire
+        self._transport: NatsTransport | None = None
+        self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
+        self._valid_s = renewal.valid_s if renewal is not None else 0
+
+    @classmethod
+    def load(
+        cls,
+        path: Path | str,
+        *,
+        renewal: RenewalConfig | None = None,
+        clock: Callable[[], float] = time.time,
+        wire: Callable[..., NatsTransport] = NatsTransport,
+    ) -> Self:
+        """Loads a file that `agentbus identity enroll` has made. Each renewal writes it anew.
+
+        Raises:
+            ConfigurationError: the file is missing, other users can read it, or it holds no enrolled identity.
+        """
+        held = Credentials.load(path)
+        return cls(held, path=Path(path), renewal=renewal or RenewalConfig(), clock=clock, wire=wire)
+
+    @property
+    def node(self) -> str:
+        """The node's name."""
+        return self.credentials.enrolled.node
+
+    @property
+    def realm(self) -> str:
+        """The realm it is enrolled in."""
+        return self.credentials.realm.realm
+
+    @property
+    def hears_all(self) -> bool:
+        """Whether its role may hear what all agents are asked."""
+        return self.credentials.enrolled.role in ANSWERERS
+
+    def issuers(self) -> Issuers:
+        """The realm's present issuers. Pass the method itself to code that needs them later:
+        ``Approvals(issuers=identity.issuers)``."""
+        return self.credentials.realm.issuers
+
+    def connection(self, url: str | None = None) -> NatsTransport:
+        """A transport that connects with this identity. Raises `ConfigurationError` if the URL is not for NATS.
+
+        Args:
+            url: in place of the realm's own.
+        """
+        role = self.credentials.enrolled.role
+        self._transport = self._wire(
+            url or self.credentials.realm.url,
+            name=self.node,
+            tls=trusting(self.credentials.realm),
+            inbox_prefix=f"{self.realm}.in.{self.node}.own",
+            resolve=lambda: self._endpoint(url),
+            restricted=True,
+            makes_streams=role in MAKERS,
+        )
+        return self._transport
+
+    async def take(self, credentials: Credentials, *, timeout_s: float = 5.0) -> None:
+        """Replaces the credentials: stores them, and connects with them before the old connection is closed.
+
+        Raises:
+            ConfigurationError: they are another node's, or can't be kept.
+            NotConnected, Unauthorized: there is no connection with them; the present one stays.
+        """
+        if credentials.enrolled.node != self.node or credentials.realm.realm != self.realm:
+            raise ConfigurationError(f"the credentials are not for node {self.node!r} of realm {self.realm!r}")
+        self._keep(credentials)
+        if self._transport is not None:
+            await self._transport.renew(timeout_s=timeout_s)
+
+    def _keep(self, credentials: Credentials) -> None:
+        self._go_on(credentials)
+        self.renewals += 1
+        if self._path is not None:
+            replace(credentials, epoch_set=self.electorate.signed).save(self._path)
+            self._seen = _stamp(self._path)
+
+    def found(self) -> Credentials | None:
+        """The credentials in its file, if another program has replaced them, as `agentbus identity rotate` and
+        `agentbus realm rotate` do; else None."""
+        held = self.credentials
+        if self._path is None or (stamp := _stamp(self._path)) == self._seen:
+            return None
+        self._seen = stamp
+        try:
+            kept = Credentials.load(self._path)
+        except ConfigurationError:
+            return None
+        told, now = kept.enrolled, held.enrolled
+        if (told.node, told.realm) != (now.node, now.realm) or told.expires_s <= self._clock():
+            return None
+        newer = (told.issued_s, kept.realm.issued_s) >= (now.issued_s, held.realm.issued_s)
+        return kept if newer and (kept.enrolment, kept.realm) != (held.enrolment, held.realm) else None
+
+    def _go_on(self, credentials: Credentials) -> None:
+        """Signs and connects with these credentials from now on. Raises `Unauthorized`; nothing has changed then."""
+        realm = credentials.realm
+        self.guard.renew(credentials.enrolment, credentials.pair, realm.issuers, realm.former_issuers)
+        self.credentials = credentials
+        self._following.take(credentials.epoch_set)
+
+    async def come_back(self) -> Credentials:
+        """Gets a new enrolment after the old one has ended; returns the credentials. Raises `Unauthorized`, `Refused`:
+        it is too late; `NotConnected`, `NoResponders`, `DeadlineExceeded`: no enroller answers."""
+        held = self.credentials
+        asking = held.asking
+        if asking is None or asking.enrolled.expires_s <= self._clock():
+            raise self._expired()
+        async with Node(identity=Identity(asking, clock=self._clock, wire=self._wire)) as node:
+            return await renewed(node, held, self._clock(), valid_s=self._valid_s)
+
+    def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
+        """Decrypts a key of content that was encrypted for a group; None if this identity's key was not in it. Raises
+        `Unauthorized`: it was altered."""
+        return unsealed_key(sealed, group=group, pair=self.credentials.pair)
+
+    def _expired(self, remedy: str = ": agentbus identity enroll it again") -> Unauthorized:
+        return Unauthorized(f"the identity of node {self.node!r} has expired{remedy}")
+
+    def begin(self, speaker: Speaker) -> None:
+        """Starts to renew the credentials in time, and to follow the voter sets."""
+        if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
+            self._following.begin(self._transport)
+        if self._renewal is not None:
+            self._renewal.begin(speaker)
+
+    async def end(self) -> None:
+        """Stops renewing and following."""
+        await self._following.end()
+        if self._renewal is not None:
+            await self._renewal.end()
+
+    async def _endpoint(self, url: str | None) -> Endpoint:
+        """The server and credentials for the next connection. Raises `Unauthorized` if they have expired,
+        `ConfigurationError`."""
+        if (kept := self.found()) is not None:
+            self._go_on(kept)
+        held = self.credentials
+        if held.enrolled.expires_s <= self._clock():
+            asking = held.asking
+            if self._renewal is None or asking is None or asking.enrolled.expires_s <= self._clock():
+                raise self._expired()
+            if self._renewal.running:  # which sees to it
+                raise self._expired(", and no enroller has renewed it yet: it goes on asking")
+            try:
+                held = await self.come_back()
+            except AgentBusError as error:
+                raise self._expired(f", and could not be renewed: {error}") from None
+            self._keep(held)
+        return Endpoint(
+            url=url or held.realm.url,
+            jwt=held.jwt,
+            sign=held.pair.sign,
+            tls=trusting(held.realm),
+            tls_first=held.realm.tls_first,
+        )
+
+
+def _stamp(path: Path) -> tuple[int, int] | None:
+    """A value that changes whenever a file is replaced."""
+    try:
+        told = path.stat()
+    except OSError:
+        return None
+    return told.st_mtime_ns, told.st_ino

@@ -1,0 +1,195 @@
+"""The claims of one durable stream at one consumer: step 5 of replay protection, which `replay` explains. Pure.
+
+A delivery has a number, which its sender signed, and a place in the log. `Claims.look` compares both with what is
+known::
+
+    number           place      verdict
+    new                         FIRST: claim this place, then handle the event
+    claimed          the same   AGAIN: a redelivery, as after a crash: handle it
+    claimed          another    COPY: somebody stored the event again: refuse it
+    completed                   DONE: refuse it
+    out of window               OLD: refuse it
+
+What is kept: the window of `replay`, and the places of the numbers that are claimed and not completed. A number that
+has come and has no place is completed.
+
+`Shared` joins the claims of all nodes of a consumer. Two rules hold: a number counts as taken if any node says so; and
+a node handles an event only when its own record claims the event from that place, and was stored after all that it had
+read of the others. So a node that lies, or takes back what it said, can withhold an event, as it can by consuming it.
+It can't let one be handled from two places.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum
+from itertools import chain
+from struct import Struct, error, pack
+
+from ..errors import StorageFailed
+from ._replay_protection import WINDOW, Window
+
+MAX_OPEN = 16384
+"""Claims of one stream that may be open, that is, not completed."""
+_HEAD = Struct(">BQHI")
+_PAIR = Struct(">QQ")
+_VERSION = 1
+_NOTHING = Window(0)
+
+
+class Claim(Enum):
+    """The verdict on a delivery."""
+
+    FIRST = "it has come for the first time"
+    AGAIN = "it is delivered again"
+    DONE = "it was completed before"
+    COPY = "it stands in the log at another place, too: somebody stored it again"
+    OLD = "it was overtaken by more frames than are remembered, or has come before"
+    FULL = "too many before it are not completed"
+    FORGOTTEN = "it was issued before what is remembered of its sender's streams"
+
+
+class Claims:
+    """One node's claims of one stream, at one consumer.
+
+    Attributes:
+        open: the numbers that are claimed and not completed, each with its place.
+    """
+
+    __slots__ = ("_window", "open")
+
+    def __init__(self) -> None:
+        self._window: Window | None = None
+        self.open: dict[int, int] = {}
+
+    def look(self, number: int, place: int) -> Claim:
+        """The verdict on a delivery of that number from that place in the log; changes nothing."""
+        claimed = self.open.get(number)
+        if claimed is not None:
+            return Claim.AGAIN if claimed == place else Claim.COPY
+        window = self._window
+        if window is not None and number <= window.highest:
+            back = window.highest - number
+            if back >= WINDOW:
+                return Claim.OLD
+            if not window.missing >> back & 1:
+                return Claim.DONE
+        return Claim.FULL if len(self.open) >= MAX_OPEN else Claim.FIRST
+
+    def claim(self, number: int, place: int) -> Claim:
+        """The verdict on a delivery. The first one of its number claims the place."""
+        found = self.look(number, place)
+        if found is Claim.FIRST:
+            self.take(number, place)
+        return found
+
+    @property
+    def highest(self) -> int:
+        """The highest number that it has taken; 0 for none."""
+        return self._window.highest if self._window is not None else 0
+
+    def take(self, number: int, place: int) -> None:
+        """Claims that place for the number."""
+        self._came(number)
+        self.open[number] = place
+
+    def complete(self, number: int, place: int) -> None:
+        """The event was handled: its claim is closed, and the number counts as completed."""
+        if self.open.get(number) == place:
+            del self.open[number]
+            self._came(number)
+
+    def _came(self, number: int) -> None:
+        if self._window is None:
+            self._window = Window(number)
+        else:
+            self._window.take(number)
+
+    def to_bytes(self) -> bytes:
+        """As it is kept; empty before the first claim."""
+        window = self._window or _NOTHING
+        if window is _NOTHING and not self.open:
+            return b""
+        missing = window.missing.to_bytes((window.missing.bit_length() + 7) // 8, "big")
+        head = _HEAD.pack(_VERSION, window.highest, len(missing), len(self.open))
+        return b"".join((head, missing, pack(f">{2 * len(self.open)}Q", *chain.from_iterable(self.open.items()))))
+
+    @classmethod
+    def from_bytes(cls, kept: bytes) -> Claims:
+        """The claims from a result of `to_bytes`. Raises `StorageFailed` for other bytes, which must not count as no
+        claims."""
+        claims = cls()
+        if not kept:
+            return claims
+        try:
+            version, highest, size, count = _HEAD.unpack_from(kept)
+            rest = kept[_HEAD.size + size :]
+            window = Window(highest)
+            window.missing = int.from_bytes(kept[_HEAD.size : _HEAD.size + size], "big")
+            claims.open = dict(_PAIR.iter_unpack(rest))
+        except error as wrong:
+            raise StorageFailed(f"the stored claims of a durable stream can't be read: {wrong}") from None
+        whole = len(claims.open) == count <= MAX_OPEN and not window.missing >> WINDOW | window.missing & 1
+        if not highest:
+            whole = whole and count and not window.missing
+        if version != _VERSION or not whole:
+            raise StorageFailed("the stored claims of a durable stream can't be read: not whole, or of another version")
+        claims._window = window if highest else None
+        return claims
+
+
+class Shared:
+    """All nodes' claims of one stream, at one consumer.
+
+    This node takes over the open claims of the others. So it does not take for old what another has not completed.
+
+    Args:
+        own: this node's claims, as they are stored.
+        others: those of the others.
+
+    Attributes:
+        own: this node's claims now.
+        changed: whether they hold more than what is stored. Then they must be stored before an event is handled.
+    """
+
+    __slots__ = ("_others", "changed", "own")
+
+    def __init__(self, own: Claims, others: Iterable[Claims] = ()) -> None:
+        self.own = own
+        self.changed = False
+        self._others = tuple(others)
+        for other in self._others:
+            for number in own.open.keys() - other.open.keys():
+                if number <= own.highest and other.look(number, place := own.open[number]) in _OVER:
+                    own.complete(number, place)
+        for other in self._others:
+            for number in other.open.keys() - own.open.keys():
+                place = other.open[number]
+                if len(own.open) < MAX_OPEN and self.look(number, place) is Claim.AGAIN:
+                    own.open[number] = place
+                    self.changed = True
+
+    def look(self, number: int, place: int) -> Claim:
+        """The verdict on a delivery, by what any node says; changes nothing."""
+        found = self.own.look(number, place)
+        if self._others:
+            said = {found, *(other.look(number, place) for other in self._others)}
+            found = next((verdict for verdict in _TAKEN if verdict in said), found)
+        return found
+
+    def claim(self, number: int, place: int) -> Claim:
+        """The verdict on a delivery. The first one of its number at any node claims the place."""
+        found = self.look(number, place)
+        if found is Claim.FIRST:
+            self.take(number, place)
+        return found
+
+    def take(self, number: int, place: int) -> None:
+        """Claims that place for a number that `look` has found to be new."""
+        self.own.take(number, place)
+        self.changed = True
+
+
+_OVER = (Claim.DONE, Claim.OLD)
+_TAKEN = (*_OVER, Claim.COPY, Claim.AGAIN)
+"""If nodes differ, the first of these that any of them says is the verdict."""

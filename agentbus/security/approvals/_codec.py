@@ -1,0 +1,205 @@
+"""Converts answers and waiting calls to protobuf and back. Nothing else reads this wire code."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+
+from google.protobuf.message import DecodeError
+
+from ...errors import Unauthorized
+from ...wire.v1.approvals_pb2 import (
+    APPROVAL_OUTCOME_APPROVED,
+    APPROVAL_OUTCOME_EXPIRED,
+    APPROVAL_OUTCOME_REFUSED,
+    APPROVAL_OUTCOME_WITHDRAWN,
+    AnswerReply,
+    AnswerRequest,
+    ApprovalAnswer,
+    ApprovalDecided,
+    ApprovalOutcome,
+    KeptCall,
+    WaitingCall,
+    WaitingReply,
+    WaitingRequest,
+)
+from ._model import Answer, Call, Decided, Outcome, Subject
+
+__all__ = [
+    "AnswerReply",
+    "AnswerRequest",
+    "ApprovalDecided",
+    "ApprovalOutcome",
+    "KeptCall",
+    "WaitingCall",
+    "WaitingReply",
+    "WaitingRequest",
+    "answer_to",
+    "call_of",
+    "decode_answer",
+    "decode_kept",
+    "encode_answer",
+    "encode_call",
+    "encode_decided",
+    "encode_kept",
+]
+
+MAX_BYTES = 8192
+"""Of an answer."""
+MAX_REASON = 1000
+"""Characters of a reason."""
+
+_OUTCOMES = {
+    Outcome.APPROVED: APPROVAL_OUTCOME_APPROVED,
+    Outcome.REFUSED: APPROVAL_OUTCOME_REFUSED,
+    Outcome.EXPIRED: APPROVAL_OUTCOME_EXPIRED,
+    Outcome.WITHDRAWN: APPROVAL_OUTCOME_WITHDRAWN,
+}
+
+
+def encode_answer(answer: Answer) -> bytes:
+    """The bytes that are signed."""
+    about = answer.about
+    return ApprovalAnswer(
+        realm=about.realm,
+        node=about.node,
+        id=about.id,
+        approval=about.approval,
+        agent=about.agent,
+        behavior=about.behavior,
+        message_id=about.message_id,
+        payload_sha256=about.payload_sha256,
+        approved=answer.approved,
+        reason=answer.reason,
+        at_us=answer.at_us,
+    ).SerializeToString(deterministic=True)
+
+
+def decode_answer(body: bytes) -> Answer:
+    """The answer. Raises `Unauthorized` when the bytes are none."""
+    if len(body) > MAX_BYTES:
+        raise Unauthorized(f"an answer of {len(body)} bytes: at most {MAX_BYTES}")
+    try:
+        message = ApprovalAnswer.FromString(body)
+    except DecodeError as error:
+        raise Unauthorized(f"not an answer to a call that waits: {error}") from None
+    if len(message.reason) > MAX_REASON:
+        raise Unauthorized(f"a reason of {len(message.reason)} characters: at most {MAX_REASON}")
+    about = Subject(
+        realm=message.realm,
+        node=message.node,
+        id=message.id,
+        approval=message.approval,
+        agent=message.agent,
+        behavior=message.behavior,
+        message_id=message.message_id,
+        payload_sha256=message.payload_sha256,
+    )
+    return Answer(about=about, approved=message.approved, reason=message.reason, at_us=message.at_us)
+
+
+def answer_to(
+    reply: WaitingReply, call: WaitingCall, *, approved: bool, reason: str, at_us: int, payload_sha256: bytes
+) -> Answer:
+    """Makes an answer to a waiting call, to be signed with `signed_answer`.
+
+    Args:
+        payload_sha256: the SHA-256 of the request that the person has seen; compute it from ``call.payload``.
+    """
+    about = Subject(
+        realm=reply.realm,
+        node=reply.node,
+        id=call.id,
+        approval=call.approval,
+        agent=call.agent,
+        behavior=call.behavior,
+        message_id=call.message_id,
+        payload_sha256=payload_sha256,
+    )
+    return Answer(about=about, approved=approved, reason=reason, at_us=at_us)
+
+
+def encode_call(call: Call, now: float, *, whole: bool, agreed: Sequence[str] = ()) -> WaitingCall:
+    """A call as it is told of; without `whole` its payload is left out. `agreed`: who has said yes already."""
+    about = call.about
+    return WaitingCall(
+        id=about.id,
+        approval=about.approval,
+        agent=about.agent,
+        behavior=about.behavior,
+        sender=call.sender,
+        message_id=about.message_id,
+        type=call.type,
+        payload=call.payload if whole else b"",
+        payload_size=len(call.payload),
+        remaining_ms=max(0, min(int((call.until_s - now) * 1000), 2**32 - 1)),
+        origin=call.origin,
+        causes=call.causes,
+        agreed=agreed,
+    )
+
+
+def encode_kept(call: Call, answers: Sequence[AnswerRequest], now: float, now_us: int) -> KeptCall:
+    """A call as it is stored. `now`, `now_us`: the time by the machine's clock, and since 1970."""
+    until_us = now_us + int((call.until_s - now) * 1e6)
+    told = encode_call(call, now, whole=True)
+    return KeptCall(node=call.about.node, call=told, asked_us=call.asked_us, until_us=until_us, answers=answers)
+
+
+def decode_kept(value: bytes) -> KeptCall | None:
+    """A stored call; None for what is none."""
+    try:
+        return KeptCall.FromString(value)
+    except DecodeError:
+        return None
+
+
+def call_of(kept: KeptCall, realm: str, now: float, now_us: int) -> Call:
+    """The call that was stored: see `encode_kept`."""
+    told = kept.call
+    about = Subject(
+        realm=realm,
+        node=kept.node,
+        id=told.id,
+        approval=told.approval,
+        agent=told.agent,
+        behavior=told.behavior,
+        message_id=told.message_id,
+        payload_sha256=sha256(told.payload).digest(),
+    )
+    return Call(
+        about=about,
+        sender=told.sender,
+        type=told.type,
+        payload=told.payload,
+        asked_us=kept.asked_us,
+        until_s=now + (kept.until_us - now_us) / 1e6,
+        origin=told.origin,
+        causes=tuple(told.causes),
+    )
+
+
+def encode_decided(
+    decided: Decided, now_us: int, proof: AnswerRequest | None, earlier: Sequence[AnswerRequest] = ()
+) -> ApprovalDecided:
+    """The event that tells of a decision. `earlier`: the answers of others who have agreed."""
+    call, about = decided.call, decided.call.about
+    return ApprovalDecided(
+        realm=about.realm,
+        node=about.node,
+        id=about.id,
+        approval=about.approval,
+        agent=about.agent,
+        behavior=about.behavior,
+        sender=call.sender,
+        message_id=about.message_id,
+        type=call.type,
+        payload_sha256=about.payload_sha256,
+        outcome=_OUTCOMES[decided.outcome],
+        reason=decided.reason,
+        by=decided.by,
+        asked_us=call.asked_us,
+        decided_us=now_us,
+        proof=proof,
+        earlier_proofs=earlier,
+    )

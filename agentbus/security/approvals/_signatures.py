@@ -1,0 +1,119 @@
+"""Signs and verifies answers, and checks which people may approve.
+
+A signed answer is 64 bytes of Ed25519 signature, then the answer. A person may approve if the desk was given their key,
+or if their enrolment is valid, has the right role, and lists the approval among its names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from ...approvals import names_of
+from ...errors import ConfigurationError, Unauthorized
+from .._enrolment_signatures import Issuers, verified_enrolment
+from .._keys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, key_of, public_nkey, verified
+from .._model import Enrolment
+from ._codec import AnswerRequest, decode_answer, encode_answer
+from ._model import Answer, Answered
+
+DOMAIN = b"agentbus approval v1\0"
+ROLE = "approver"
+"""The role of people who approve, unless the desk is told of another."""
+
+
+def signed_answer(answer: Answer, pair: KeyPair) -> bytes:
+    """Signs an answer with a person's key pair."""
+    body = encode_answer(answer)
+    return pair.sign(DOMAIN + body) + body
+
+
+def verified_answer(signed: bytes, key: bytes) -> Answer:
+    """Verifies a signed answer, and returns it. Raises `Unauthorized`."""
+    body = signed[SIGNATURE_BYTES:]
+    if not verified(key, DOMAIN + body, signed[:SIGNATURE_BYTES]):
+        raise Unauthorized("an answer whose signature is not by the key that it comes with")
+    return decode_answer(body)
+
+
+class Approvers:
+    """The people who may approve.
+
+    Args:
+        keys: public NKEYs that may approve anything here.
+        issuers: the realm's issuers, or what gives the present ones: an identity's, `Identity.issuers`, which follow
+            when a role gets another signing key. An enrolment by the one of `role` may approve what its names say.
+        role: of people who approve.
+
+    Raises:
+        ConfigurationError: nobody could approve anything, or a key is none.
+    """
+
+    def __init__(
+        self, keys: Collection[str], issuers: Issuers | Callable[[], Issuers] | None = None, role: str = ROLE
+    ) -> None:
+        if isinstance(keys, str):
+            raise ConfigurationError("approvers: give a list of public NKEYs, not one text")
+        self._keys = frozenset(key_of(key) for key in keys)
+        self._issuers = issuers if callable(issuers) else _always(issuers or {})
+        self._role = role
+        if not self._keys and role not in self._issuers().values():
+            raise ConfigurationError(
+                "nobody could approve anything: give approvers=[public NKEYs], or issuers= with one of the role "
+                f"{role!r}; agentbus identity new makes a key"
+            )
+
+    def answered(self, request: AnswerRequest, realm: str, now_s: float) -> Answered:
+        """A person's answer, verified. Raises `Unauthorized`. `now_s`: seconds since 1970."""
+        answer = verified_answer(request.signed, request.key)
+        by, names = self.names(request.key, request.enrolment, answer.about.approval, realm, now_s)
+        return Answered(answer=answer, by=by, now_us=int(now_s * 1e6), key=request.key, names=names)
+
+    def names(
+        self, key: bytes, enrolment: bytes, approval: str, realm: str, now_s: float
+    ) -> tuple[str, frozenset[str]]:
+        """The person's name, and those of the approval's names that this person may approve: see `check`."""
+        person, found, refusal = "", list[str](), Unauthorized(f"{approval!r} names nothing to approve")
+        for name in names_of(approval):
+            try:
+                person = self.check(key, enrolment, name, realm, now_s)
+                found.append(name)
+            except Unauthorized as error:
+                refusal = error
+        if not found:
+            raise refusal
+        return person, frozenset(found)
+
+    def check(self, key: bytes, enrolment: bytes, approval: str, realm: str, now_s: float) -> str:
+        """The person's name, if this person may approve it. Raises `Unauthorized`, which says why not.
+
+        Args:
+            key: the person's public key, 32 bytes.
+            enrolment: signed, or empty.
+            now_s: seconds since 1970.
+        """
+        if len(key) != KEY_BYTES:
+            raise Unauthorized(f"a public key has {KEY_BYTES} bytes, not {len(key)}")
+        public = public_nkey(key)
+        if key in self._keys:
+            return public
+        if not enrolment:
+            raise Unauthorized(f"{public} is none of the approvers of this desk, and shows no enrolment")
+        person = verified_enrolment(enrolment, self._issuers(), realm, now_s)
+        if person.key != key:
+            raise Unauthorized(f"{public} shows the enrolment of another, {person.node!r}")
+        if person.role != self._role:
+            raise Unauthorized(f"{person.node!r} is enrolled as {person.role!r}, not as {self._role!r}")
+        if not _names(person, approval):
+            allowed = ", ".join(person.names) or "nothing"
+            raise Unauthorized(f"{person.node!r} may approve {allowed}, not {approval!r}")
+        return person.node
+
+
+def _always(issuers: Issuers) -> Callable[[], Issuers]:
+    return lambda: issuers
+
+
+def _names(person: Enrolment, approval: str) -> bool:
+    """Whether the enrolment lists the approval. The person's own name does not count, as people choose that
+    themselves."""
+    return any(approval == name or (name.endswith("*") and approval.startswith(name[:-1])) for name in person.names)

@@ -1,0 +1,172 @@
+"""The enroller's register: the enrolled identities, their votes, and the voter sets that follow. Pure.
+
+Invariants: a key has one node and a node one key; a probation begins with the admission, and a renewal changes neither
+the probation nor the vote; an expired identity has no seat, and gets it back if it is renewed later, unless another key
+has the name by then; each set that differs from the last has a higher number.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from math import inf
+
+from ...errors import Refused
+from .._keys import KeyPair
+from ..admission import Admitted, Application
+from ._codec import MAX_SEATS, digest, signed_epoch_set
+from ._model import EpochSet, Member
+
+
+class Register:
+    """The register of one realm.
+
+    Args:
+        realm: its name.
+        issuer: the key pair that signs its sets.
+        last: the set that was issued last, and its bytes.
+        members: the members at that time, as `members` returned them. Other seats of `last` are given up.
+        remembered_s: seconds for which expired members are remembered.
+    """
+
+    def __init__(
+        self,
+        realm: str,
+        issuer: KeyPair,
+        last: tuple[EpochSet, bytes] | None = None,
+        members: Iterable[Member] = (),
+        *,
+        remembered_s: float = 0.0,
+    ) -> None:
+        self._realm = realm
+        self._issuer = issuer
+        self._last, self._signed = last or (None, b"")
+        self._members = {member.key: member for member in members}
+        self._lapsed: dict[bytes, Member] = {}
+        self._remembered_s = remembered_s
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The members, and those that have expired lately and whose name is still free, ordered by key."""
+        names = {member.node for member in self._members.values()}
+        lapsed = {key: each for key, each in self._lapsed.items() if each.node not in names}
+        return tuple(member for _, member in sorted({**lapsed, **self._members}.items()))
+
+    def member(self, key: bytes) -> Member | None:
+        """The member with that key."""
+        return self._members.get(key)
+
+    def holder(self, node: str) -> Member | None:
+        """The member with that node name."""
+        return next((member for member in self._members.values() if member.node == node), None)
+
+    def check(self, key: bytes, node: str, now: float) -> None:
+        """Raises `Refused` if that key can't be admitted as that node: another key has the name, the key has another
+        name, or no seat is left."""
+        self.expire(now)
+        known, holder = self._members.get(key), self.holder(node)
+        if known is not None and known.node != node:
+            raise Refused(f"that key is enrolled as node {known.node!r}: one key, one node, one vote")
+        if holder is not None and holder.key != key:
+            left_s = holder.until_s - now
+            until = f", until {left_s:.0f} s from now" if left_s < inf else ""
+            raise Refused(f"node {node!r} is enrolled with another key{until}")
+        if known is None and len(self._members) >= MAX_SEATS:
+            raise Refused(f"{MAX_SEATS} identities are enrolled: no more")
+
+    def admit(self, application: Application, admitted: Admitted, now: float, *, until_s: float = inf) -> None:
+        """Enrolls a key. If it is enrolled already, its sponsor and its vote do not change. Raises as `check`."""
+        self.check(application.key, application.node, now)
+        known = self._members.get(application.key)
+        if known is not None:
+            self._members[known.key] = replace(known, issued_s=now, until_s=until_s)
+            return
+        self._members[application.key] = Member(
+            key=application.key,
+            node=application.node,
+            role=application.role,
+            issued_s=now,
+            until_s=until_s,
+            sponsor=application.sponsor,
+            votes_from_s=now + admitted.vote_after_s if admitted.vote else None,
+        )
+
+    def renew(
+        self, key: bytes, node: str, role: str, now: float, *, until_s: float, former: bytes = b"", late: bool = False
+    ) -> None:
+        """Renews a node's enrolment. If the key is another than `former`, the former key gives up its seat for good. A
+        node that is not in the register gets a seat without a vote. Raises as `check`, and if the enrolment had ended
+        (`late`) and is not remembered."""
+        self.expire(now)
+        holder = self.holder(node)
+        if holder is not None and holder.key == former != key and key not in self._members:
+            self.remove(former)
+        self.check(key, node, now)
+        lapsed = self._lapsed.get(former or key)
+        if late and lapsed is None and key not in self._members:
+            raise Refused(f"the enrolment of node {node!r} ended, and is not remembered: enroll it like a newcomer")
+        known = holder or self._members.get(key) or lapsed or Member(key=key, node=node)
+        self._members[key] = replace(known, key=key, role=role, issued_s=now, until_s=until_s)
+
+    def check_proof(self, key: bytes, issued_s: float) -> None:
+        """Raises `Refused` if the key was enrolled by hand after an enrolment of that time, since that may have taken
+        names, jobs or a role from it."""
+        known = self._members.get(key) or self._lapsed.get(key)
+        if known is not None and issued_s < known.by_hand_s:
+            raise Refused(f"node {known.node!r} was enrolled by hand since then: use the newer identity")
+
+    def put(self, member: Member) -> None:
+        """Enrolls a member by hand. The name and the key belong to it from now on."""
+        for other in (self._members.get(member.key), self.holder(member.node)):
+            if other is not None:
+                self._members.pop(other.key, None)
+        self._members[member.key] = member
+
+    def give_vote(self, key: bytes, now: float) -> None:
+        """Gives a member its vote. Raises `Refused` if the key is not enrolled."""
+        if key not in self._members:
+            raise Refused("that key is not enrolled")
+        self._members[key] = replace(self._members[key], votes_from_s=now)
+
+    def remove(self, key: bytes) -> None:
+        """Removes a key. Does nothing if it is not enrolled."""
+        self._members.pop(key, None)
+
+    def expire(self, now: float) -> None:
+        """Removes members whose enrolment has ended."""
+        ended = {key: member for key, member in self._members.items() if member.until_s <= now}
+        if not ended and not self._lapsed:
+            return
+        self._members = {key: member for key, member in self._members.items() if key not in ended}
+        lapsed = [each for each in (*self._lapsed.values(), *ended.values()) if each.until_s > now - self._remembered_s]
+        self._lapsed = {each.key: each for each in sorted(lapsed, key=lambda each: each.until_s)[-MAX_SEATS:]}
+
+    def next_deadline(self) -> float | None:
+        """When the next probation or enrolment ends; None if there is none."""
+        told = {seat.key for seat in self._last.seats if seat.votes} if self._last else set[bytes]()
+        due = [
+            member.votes_from_s
+            for key, member in self._members.items()
+            if key not in told and member.votes_from_s is not None
+        ]
+        due += [member.until_s for member in self._members.values() if member.until_s < inf]
+        return min(due, default=None)
+
+    def issue(self, now_s: float) -> tuple[EpochSet, bytes]:
+        """The current set and its signed bytes. If nothing has changed it is the last one."""
+        self.expire(now_s)
+        seats = tuple(member.seat(now_s) for _, member in sorted(self._members.items()))
+        if len(seats) > MAX_SEATS:  # of two books, say: better a set without some than none at all
+            kept = {seat.key for seat in sorted(seats, key=lambda seat: not seat.votes)[:MAX_SEATS]}
+            seats = tuple(seat for seat in seats if seat.key in kept)
+        if self._last is None or seats != self._last.seats or self._last.issuer != self._issuer.key:
+            self._last = EpochSet(
+                realm=self._realm,
+                number=self._last.number + 1 if self._last else 1,
+                issued_s=int(now_s),
+                issuer=self._issuer.key,
+                previous=digest(self._signed) if self._last else b"",
+                seats=seats,
+            )
+            self._signed = signed_epoch_set(self._last, self._issuer)
+        return self._last, self._signed

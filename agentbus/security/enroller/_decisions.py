@@ -1,0 +1,212 @@
+"""Decides about enrolment requests. Pure: no clock, no I/O.
+
+Invariants: an identity is issued only to a requester that has just proven that it holds the key; nothing is issued to a
+revoked key; a node's name belongs to one key until its enrolment ends; a token admits one key; a declined request
+changes nothing but a used puzzle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+
+from ...errors import Refused, Unauthorized
+from .._credentials import RealmFile
+from .._enrolment_signatures import SKEW_S
+from .._keys import KeyPair, Kind, public_nkey, verified
+from .._model import Token
+from ..admission import Admission, Admitted, Application, Challenge, Declined, quotas, vouching
+from ..electorate._model import VOTERS
+from ..electorate._voter_register import Register
+from ..realm._identity_issuer import VALID_S, Issued, Wanted, issue_with_reentry
+from ._codec import signed_part
+from ._enrolment_rules import StillEnrolled, Terms
+from ._model import NEWCOMER, RENEWAL, Request
+
+TOKEN = b"agentbus token v1\0"
+MAX_REMEMBERED = 100_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Standing:
+    """The realm's present state.
+
+    Attributes:
+        public: the facts that members know.
+        revoked: users, each with the time (seconds since 1970) up to which their enrolments are void; ``*`` is
+            everybody.
+        account_jwt: the account, as its operator has signed it.
+    """
+
+    public: RealmFile
+    revoked: Mapping[str, int]
+    account_jwt: str = ""
+
+    def void(self, key: bytes, issued_s: int) -> bool:
+        """Whether an enrolment that was issued to a key at that time is revoked."""
+        at = max(self.revoked.get(public_nkey(key, Kind.USER), -1), self.revoked.get("*", -1))
+        return issued_s <= at
+
+    def void_for_good(self, key: bytes) -> bool:
+        """Whether a key has been revoked: nothing is issued to it any more."""
+        return public_nkey(key, Kind.USER) in self.revoked
+
+
+class Desk:
+    """One enroller's decisions.
+
+    Args:
+        admission: the policy for newcomers.
+        renewal: the rules for renewal.
+        signing: a role's present signing key. Raises `ConfigurationError`.
+        terms: what newcomers may ask for.
+        valid_s: seconds that what it issues is valid, at most.
+
+    Attributes:
+        terms: the same, from now on.
+    """
+
+    def __init__(
+        self,
+        admission: Admission,
+        renewal: StillEnrolled,
+        signing: Callable[[str], KeyPair],
+        *,
+        terms: Terms | None = None,
+        valid_s: int = VALID_S,
+    ) -> None:
+        self._admission = admission
+        self._renewal = renewal
+        self._signing = signing
+        self.terms = terms or Terms()
+        self._valid_s = valid_s
+        self._nonces: dict[bytes, float] = {}
+
+    def decide(
+        self, request: Request, standing: Standing, register: Register, tokens: dict[bytes, Token], now_s: float
+    ) -> Issued | Challenge:
+        """The issued credentials, or a puzzle to be solved first.
+
+        Args:
+            request: the request.
+            standing: the realm's present state.
+            register: the members; an admitted newcomer is added.
+            tokens: the valid tokens; a used one is marked with its user.
+            now_s: seconds since 1970.
+
+        Raises:
+            Refused, Unauthorized: which says why nothing is issued. Nothing has changed then.
+        """
+        wish, wanted = request.wish, request.wish.wanted
+
+        # Step 1: is this request genuine, meant for this realm, and new? The signature comes first: nothing else in the
+        # request is proven without it.
+        if not verified(wanted.key, signed_part(request.body, request.proof), request.signature):
+            raise Unauthorized("the requester does not hold the key that it asks for")
+        if wish.realm != standing.public.realm:
+            raise Refused(f"this is realm {standing.public.realm!r}, not {wish.realm!r}")
+        if abs(now_s - wish.asked_s) > SKEW_S:
+            raise Refused(f"asked {now_s - wish.asked_s:.0f} s ago, by its clock: set the clocks")
+        if standing.void_for_good(wanted.key):
+            raise Refused(
+                f"the key of node {wanted.node!r} has been revoked: it needs a new one, and to be let in anew"
+            )
+        if wish.nonce in self._nonces:
+            raise Refused("this request was made before: ask anew")
+        valid_s = min(wish.valid_s or self._valid_s, self._valid_s)
+        until_s = int(now_s) + valid_s
+
+        # Step 2: a renewal. No policy decides about it, because the node was admitted before. Its old enrolment is the
+        # proof.
+        if request.admission == RENEWAL:
+            held = self._renewal.check(request, now_s)
+            register.check_proof(held.key, held.issued_s)
+            former, late = held.key, held.expires_s <= now_s
+            register.renew(wanted.key, wanted.node, wanted.role, now_s, until_s=until_s, former=former, late=late)
+            issued = self._issue(request, standing, now_s, valid_s)
+            for quota in quotas(self._admission):
+                quota.follow(former, wanted.key)
+            return issued
+        if request.admission != NEWCOMER:
+            raise Refused(f"unknown admission {request.admission!r}: use {NEWCOMER} or {RENEWAL}")
+
+        # Step 3: a newcomer. The register is asked before the policy, because a policy counts those whom it admits.
+        register.check(wanted.key, wanted.node, now_s)
+        application = self._application(request, register, now_s)
+        decision = self._by_token(request, tokens, now_s) or self._by_policy(application, wanted, now_s)
+        if isinstance(decision, Challenge):
+            return decision
+
+        # Step 4: issue, and only then change the register and the token. If issuing fails, nothing has changed.
+        issued = self._issue(request, standing, now_s, valid_s)
+        if request.proofs.token is not None:
+            key = request.proofs.token[0]
+            tokens[key] = replace(tokens[key], used_by=wanted.key)
+        vote = decision.vote and wanted.role in VOTERS
+        register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
+        return issued
+
+    def _issue(self, request: Request, standing: Standing, now_s: float, valid_s: int) -> Issued:
+        wanted = request.wish.wanted
+        self._once(request.wish.nonce, now_s)  # only for admitted ones: others could fill the memory
+        return issue_with_reentry(wanted, self._signing, standing.public, int(now_s), valid_s)
+
+    def _application(self, request: Request, register: Register, now_s: float) -> Application:
+        """The request as policies see it. Identities with a vote and operators may vouch; the first of them that has
+        signed is the sponsor."""
+        wanted, proofs = request.wish.wanted, request.proofs
+        members = {
+            each.key
+            for each in register.members
+            if each.until_s > now_s and (each.votes(now_s) or each.role == "operator")
+        }
+        asked = Application(
+            body=request.application,
+            key=wanted.key,
+            realm=request.wish.realm,
+            node=wanted.node,
+            role=wanted.role,
+            vouchers=proofs.vouchers,
+            join=proofs.join,
+            solution=proofs.solution,
+            members=members,
+        )
+        signed = vouching(asked, members, now_s)
+        return replace(asked, sponsor=next((each.key for each in proofs.vouchers if each.key in signed), b""))
+
+    def _by_policy(self, application: Application, wanted: Wanted, now_s: float) -> Admitted | Challenge:
+        self.terms.check(wanted)
+        self._signing(wanted.role)  # before anything is counted
+        decision = self._admission.decide(application, now_s)
+        if isinstance(decision, Declined):
+            if decision.puzzle is not None:
+                return decision.puzzle
+            raise Refused(decision.reason)
+        return decision
+
+    @staticmethod
+    def _by_token(request: Request, tokens: Mapping[bytes, Token], now_s: float) -> Admitted | None:
+        """By a token it is as by hand: no quota, no probation. None where none is shown."""
+        if request.proofs.token is None:
+            return None
+        key, signature = request.proofs.token
+        token, wanted = tokens.get(key), request.wish.wanted
+        used = token is not None and token.used_by not in (b"", wanted.key)
+        if token is None or used or not verified(key, TOKEN + request.application, signature):
+            raise Refused("that is no token of this realm, or it has been used: agentbus realm token makes one")
+        if now_s >= token.until_s:
+            raise Refused("the token has expired: agentbus realm token makes another")
+        if wanted != Wanted(key=wanted.key, node=token.node, role=token.role, names=token.names, jobs=token.jobs):
+            raise Refused(f"the token is for node {token.node!r} as {token.role!r}, for {_names(token.names)}")
+        return Admitted()
+
+    def _once(self, nonce: bytes, now_s: float) -> None:
+        if len(self._nonces) >= MAX_REMEMBERED:
+            self._nonces = {known: until for known, until in self._nonces.items() if until > now_s}
+            if len(self._nonces) >= MAX_REMEMBERED:
+                raise Refused(f"{MAX_REMEMBERED} were enrolled within {2 * SKEW_S} s: ask again later")
+        self._nonces[nonce] = now_s + 2 * SKEW_S
+
+
+def _names(names: tuple[str, ...]) -> str:
+    return f"agents {', '.join(names)}" if names else "no agents"

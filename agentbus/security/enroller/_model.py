@@ -1,0 +1,74 @@
+"""Requests to an enroller: frozen values."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from .._model import Token  # noqa: F401  # pyright: ignore[reportUnusedImport] - programs import it from here
+from ..admission import Voucher
+from ..realm._identity_issuer import Wanted
+
+NONCE_BYTES = 16
+NEWCOMER, RENEWAL = "newcomer", "renewal"
+"""How a request comes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wish:
+    """A request for an enrolment.
+
+    Attributes:
+        wanted: the node, role, agents and jobs that it asks for.
+        realm: the realm's name.
+        asked_s: the time of the request, seconds since 1970, by the requester's clock.
+        valid_s: the validity that it asks for, in seconds; 0: the longest that the enroller gives.
+        nonce: 16 random bytes.
+    """
+
+    wanted: Wanted
+    realm: str
+    asked_s: int
+    valid_s: int
+    nonce: bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Proofs:
+    """A newcomer's proofs, each about its application.
+
+    Attributes:
+        join: the proof that it knows the join key, by `join_proof`.
+        vouchers: members' signatures; the first is the sponsor's.
+        solution: a puzzle's solution.
+        token: the public half of a one-time token, and its signature.
+    """
+
+    join: bytes = field(default=b"", repr=False)
+    vouchers: tuple[Voucher, ...] = ()
+    solution: bytes = field(default=b"", repr=False)
+    token: tuple[bytes, bytes] | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """A request as it arrived.
+
+    Attributes:
+        wish: the decoded wish.
+        body: the bytes of the wish.
+        application: the part of the wish that proofs are about, without times and nonce.
+        signature: by the key that asks, over `codec.signed_part`.
+        admission: `NEWCOMER` or `RENEWAL`.
+        proof: the proofs as they were signed; for a renewal, the present enrolment.
+        proofs: a newcomer's decoded proofs.
+        former_signature: by the key that is replaced; empty if none is.
+    """
+
+    wish: Wish
+    body: bytes = field(repr=False)
+    application: bytes = field(repr=False)
+    signature: bytes = field(repr=False)
+    admission: str
+    proof: bytes = field(repr=False)
+    proofs: Proofs = Proofs()
+    former_signature: bytes = field(default=b"", repr=False)

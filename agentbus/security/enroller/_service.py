@@ -1,0 +1,323 @@
+"""The enroller as an agent. It issues identities to admitted newcomers, for an hour unless told otherwise, publishes
+voter sets, and creates the realm's streams. Only the roles enroller and operator may create streams.
+
+It holds the roles' signing keys and the join key, but no key of the operator or of an account. It signs voter sets with
+the signing key of its own role, which the account's JWT names.
+
+Invariants: a set is in the register's file before anybody gets it, so no number is used twice, whenever the enroller is
+killed; it issues no set before it has seen the realm's newest, and none after it has seen another enroller's.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import ClassVar
+
+from ..._subjects import Subjects
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on_start, on_stop, rpc
+from ...agents._supervision import Supervision
+from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
+from ...messaging._durable_streams import DurableStreams, content_spec
+from ...messaging._stream_monitor import StreamWatch
+from ...transports.transport import StreamLimits
+from .._credentials import read_secret
+from .._enrolment_signatures import Issuers
+from ..admission import Admission, AllOf, Challenge, quotas
+from ..electorate import Electorate, EpochSet, verified_epoch_set
+from ..electorate._codec import issuer_of
+from ..electorate._voter_register import Register
+from ..realm._admission_config import read_demands
+from ..realm._folder import ACCOUNT_JWT, JOIN_KEY, signing_key
+from ..realm._identity_issuer import REENTRY_S, VALID_S
+from ..realm._jwt import decode, revocations
+from ..realm._permissions import Layout
+from ..realm._registry_file import BOOKS, Books, open_books, read_books
+from ..realm._state import REALM, read_state
+from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
+from ._decisions import Desk, Standing
+from ._enrolment_rules import RESERVED, StillEnrolled, Terms, policy_of
+from ._stream_specs import BUCKET_BYTES, stream_specs
+from ._voter_set_publisher import Publisher, with_seats
+
+ROLE = "enroller"
+TICK_S = 0.25
+"""Seconds between two checks for changed files and ended enrolments."""
+REPAIR_S = 2.0
+"""Seconds between two checks whether the newest voter set is still stored."""
+CONTENT_S = 60.0
+"""Seconds between two attempts at the stream of large durable events."""
+
+
+class Enroller(Agent):
+    """Enrolls nodes in a realm, and publishes who has a vote. Host one in a realm: of two, one issues no voter sets.
+
+    Args:
+        folder: the realm's ``enroller/``. It is read anew for each request, so that a revocation counts at once.
+        admission: policies for newcomers (`security.admission`), which must all admit. By default those of
+            ``admission.json`` in the folder: the join key, unless told otherwise.
+        terms: what newcomers may ask for; by default not the name of an escrow ledger.
+        valid_s: the longest validity that it grants, in seconds.
+        streams: the limits of the realm's streams; by default with three copies where there are servers enough.
+        bucket_bytes: the size of each bucket and of each escrow ledger.
+        clock: seconds since 1970.
+    """
+
+    version = "1.0.0"
+    supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+
+    def __init__(
+        self,
+        folder: Path | str,
+        *,
+        admission: Sequence[Admission] | None = None,
+        terms: Terms | None = None,
+        valid_s: int = VALID_S,
+        streams: StreamLimits | None = None,
+        bucket_bytes: int = BUCKET_BYTES,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._folder = Path(folder)
+        self._clock = clock
+        self._valid_s = valid_s
+        self._state = read_state(self._folder)
+        self._given_limits = streams
+        self._bucket_bytes = bucket_bytes
+        self._made: tuple[Layout, int] | None = None
+        policy = (
+            policy_of(read_demands(self._folder), self._join_key, os.urandom(32))
+            if admission is None
+            else AllOf(*admission)
+        )
+        self._quotas = [*quotas(policy)]
+        self._recall(read_books(self._folder))
+        self._follows_terms = terms is None
+        renewal = StillEnrolled(self._issuers, self._state.public.realm, self._void)
+        self._desk = Desk(policy, renewal, lambda role: signing_key(self._folder, role), terms=terms, valid_s=valid_s)
+        self._publisher = Publisher(self._state.public.realm, lambda signed: self._set(signed) is not None)
+        self._seen: list[tuple[int, int]] | None = None
+        self._due: float | None = None
+        self._newest = b""
+        self._troubled = False
+        self._watch: StreamWatch | None = None
+        self._has_content = False
+        self._told = False
+
+    @on_start
+    async def make_streams(self, ctx: Context) -> None:
+        """Creates the realm's streams, and watches how full the dead letters are, as no node's role may."""
+        await self._ensure_streams(ctx)
+        streams = DurableStreams(ctx.transport, Subjects(ctx.realm), self._limits())
+        self._watch = StreamWatch(ctx.transport, streams, ctx.log)
+        self._watch.begin()
+
+    @on_stop
+    async def stop_looking(self, ctx: Context) -> None:
+        """Stops watching the streams."""
+        if self._watch is not None:
+            self._watch.end()
+
+    @rpc(EnrolmentRequest, EnrolmentGrant)
+    async def enroll(self, request: EnrolmentRequest, ctx: Context) -> EnrolmentGrant:
+        """Issues, or raises `Refused` or `Unauthorized`, and logs either."""
+        standing = self._standing()
+        asked = decode_request(request)
+        wanted = asked.wish.wanted
+        log = ctx.log.bind(asks=wanted.node, role=wanted.role, admission=asked.admission[:32])
+        now_s = self._clock()
+        try:
+            with open_books(self._folder) as books:  # the operator enrolls by hand, too
+                self._recall(books)
+                register = self._register(books, standing)
+                issued = self._desk.decide(asked, standing, register, books.tokens, now_s)
+                if isinstance(issued, Challenge):
+                    return encode_puzzle(issued)
+                self._keep(books, register, now_s)
+        except AgentBusError as error:
+            log.warning("not enrolled", why=str(error))
+            raise
+        log.info("enrolled", names=list(wanted.names))
+        await self._publisher.publish(ctx, self._newest)
+        issuer = signing_key(self._folder, wanted.role)
+        return encode_grant(
+            issued, standing.public, standing.account_jwt, asked.body, issuer, self._publisher.published
+        )
+
+    @every(TICK_S, immediately=True)
+    async def look(self, ctx: Context) -> None:
+        """Issues the next voter set after an enrolment by hand, a revocation, an expiry or the end of a probation; and
+        publishes sets that are not published yet."""
+        try:
+            if not self._publisher.issues:
+                await self._go_on(ctx)
+            self._refresh()
+        except AgentBusError as error:
+            if not self._troubled:
+                ctx.log.warning("the voter set can't be brought up to date", why=str(error))
+            self._troubled = True
+            return
+        self._troubled = False
+        await self._publisher.publish(ctx, self._newest)
+
+    @every(REPAIR_S)
+    async def put_back(self, ctx: Context) -> None:
+        """Stores the voter set again if something else has replaced it."""
+        await self._publisher.repair(ctx)
+
+    @every(REPAIR_S)
+    async def follow_layout(self, ctx: Context) -> None:
+        """Creates the streams of buckets, jobs and ledgers that the operator has added to the realm."""
+        if (self._state.layout, self._state.servers) != self._made:
+            await self._ensure_streams(ctx)
+
+    @every(CONTENT_S)
+    async def make_content_stream(self, ctx: Context) -> None:
+        """Creates the stream of large durable events, or changes it, where that has failed before."""
+        if not self._has_content:
+            await self._ensure_content(ctx)
+
+    # -- inside ----------------------------------------------------------------------------------------------------
+
+    async def _ensure_streams(self, ctx: Context) -> None:
+        state = self._state
+        for spec in stream_specs(state, self._limits(), self._bucket_bytes):
+            await ctx.transport.ensure_stream(spec)
+        self._made = state.layout, state.servers
+        await self._ensure_content(ctx)
+
+    async def _ensure_content(self, ctx: Context) -> None:
+        self._has_content = False  # as the realm is now
+        try:
+            await ctx.transport.ensure_stream(content_spec(self._state.public.realm, self._limits()))
+            self._has_content = True
+        except (Unauthorized, StorageFailed) as error:  # everything else works without it
+            if not self._told:
+                remedy = (
+                    "agentbus realm push, for a realm that is older than this version; or more room for its streams"
+                )
+                ctx.log.warning(
+                    "durable events above the broker's limit can't be stored", error=str(error), remedy=remedy
+                )
+            self._told = True
+
+    def _limits(self) -> StreamLimits:
+        return self._given_limits or StreamLimits(replicas=3 if self._state.servers >= 3 else 1)
+
+    async def _go_on(self, ctx: Context) -> None:
+        """Goes on from the newest set that the realm has: it may be newer than the books, which are an older copy then.
+        Raises `StorageFailed`, `NotConnected`: it is not known yet."""
+        found = await self._publisher.find(ctx)
+        if found is None:
+            return
+        with open_books(self._folder) as books:
+            newest, mine = self._set(found), own_set(books.signed, self._state.public.realm)
+            if newest is not None and found != books.signed and (mine is None or newest.number >= mine.number):
+                ctx.log.warning(
+                    "the register is older than the realm's voter set: going on from the set", number=newest.number
+                )
+                books.members = with_seats(books.members, newest, self._clock(), self._valid_s)
+                books.signed = found
+        self._publisher.issues = True
+        self._seen = None
+
+    def _refresh(self) -> None:
+        """Updates the voter set from the register and the revocations, when something has changed or is due."""
+        now_s = self._clock()
+        due = self._due is not None and now_s >= self._due
+        seen = self._stamps()  # before they are read: what changes meanwhile is looked at again
+        if not self._publisher.issues or (not due and seen == self._seen):
+            return
+        standing = self._standing()
+        with open_books(self._folder) as books:
+            self._recall(books)
+            self._keep(books, self._register(books, standing), now_s)
+        self._seen = seen
+
+    def _recall(self, books: Books) -> None:
+        """Reads the quotas' counts from the register's file, as a sponsor may have got another key by hand."""
+        for quota, counted in zip(self._quotas, books.quotas, strict=False):
+            quota.recall(counted)
+
+    def _keep(self, books: Books, register: Register, now_s: float) -> None:
+        """Writes the members to the register's file, with the next voter set if this enroller may issue it."""
+        if self._publisher.issues:
+            books.signed = register.issue(now_s)[1]
+        books.members = register.members
+        books.quotas = [quota.kept() for quota in self._quotas] or books.quotas
+        books.tokens = {key: token for key, token in books.tokens.items() if token.until_s > now_s}
+        self._due = register.next_deadline()
+        self._newest = books.signed
+
+    def _register(self, books: Books, standing: Standing) -> Register:
+        """The register of the file's members, without revoked ones."""
+        realm = self._state.public.realm
+        last = own_set(books.signed, realm)
+        members = [
+            each
+            for each in books.members
+            if not standing.void_for_good(each.key) and not standing.void(each.key, int(each.issued_s))
+        ]
+        return Register(
+            realm,
+            signing_key(self._folder, ROLE),
+            (last, books.signed) if last is not None else None,
+            members,
+            remembered_s=REENTRY_S,
+        )
+
+    def _set(self, signed: bytes) -> EpochSet | None:
+        """A set that an enroller of this realm has signed; None for anything else."""
+        public = self._state.public
+        try:
+            return Electorate(public.realm, lambda: public.keys_of(ROLE), signed).epoch if signed else None
+        except Unauthorized:
+            return None
+
+    def _stamps(self) -> list[tuple[int, int]]:
+        return [_stamp(self._folder / name) for name in (BOOKS, REALM, ACCOUNT_JWT)]
+
+    def _standing(self) -> Standing:
+        """The realm's present state, as the operator has signed it. Raises `Refused` if the signature is not valid."""
+        try:
+            self._state = read_state(self._folder)
+            jwt = read_secret(self._folder / ACCOUNT_JWT, "copy it from the realm's folder").strip()
+            claims = decode(jwt)
+        except (ConfigurationError, Unauthorized) as error:
+            raise Refused(f"the enroller's folder can't be used: {error}") from None
+        public, layout = self._state.public, self._state.layout
+        if self._follows_terms:  # the operator may have added a ledger
+            self._desk.terms = Terms(reserved=frozenset((*RESERVED, *layout.escrows, *layout.former_escrows)))
+        if claims["iss"] != public.operator or claims["sub"] != public.account:
+            raise Refused("the enroller's account.jwt is not of its realm's operator")
+        return Standing(public=public, revoked=revocations(claims), account_jwt=jwt)
+
+    def _issuers(self) -> Issuers:
+        return self._state.public.issuers
+
+    def _void(self, key: bytes, issued_s: int) -> bool:
+        return self._standing().void(key, issued_s)
+
+    def _join_key(self) -> str:
+        return read_secret(self._folder / JOIN_KEY, "agentbus realm init makes one").strip()
+
+
+def own_set(signed: bytes, realm: str) -> EpochSet | None:
+    """The set in the books, whatever key has signed it: the numbers go on also when that key is void. None: no set yet.
+    Raises `Refused`: it is none."""
+    try:
+        return verified_epoch_set(signed, issuer_of(signed), realm) if signed else None
+    except Unauthorized as error:
+        raise Refused(f"the enroller's register.json is damaged, put a copy back: {error}") from None
+
+
+def _stamp(path: Path) -> tuple[int, int]:
+    """A value that changes whenever a file is replaced."""
+    try:
+        told = path.stat()
+    except OSError:
+        return 0, 0
+    return told.st_mtime_ns, told.st_ino

@@ -1,0 +1,68 @@
+"""The realm's streams and their limits. Pure."""
+
+from __future__ import annotations
+
+from ...messaging._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec
+from ...transports.stream_values import FOREVER, ONE, StreamLimits, StreamSpec, default
+from ..electorate._voter_set_follower import epochs_stream
+from ..realm._permissions import bucket_of, leases_of
+from ..realm._state import RealmState
+
+__all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
+
+EPOCHS_BYTES = default(16 << 20)
+"""Bytes for the newest voter set, of a mebibyte at most, and the one that replaces it."""
+
+BUCKET_BYTES = default(256 << 20)
+"""Size of a bucket, and of an escrow ledger."""
+
+
+def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BUCKET_BYTES) -> list[StreamSpec]:
+    """The realm's streams: those of durable events, of voter sets, the buckets, and those of the sharding jobs.
+
+    Args:
+        state: the realm.
+        limits: of durable events; the copies are those of all.
+        bucket_bytes: of each bucket, and of each escrow ledger, for which the realm says nothing else.
+    """
+    layout, realm = state.layout, state.public.realm
+    made = [log_spec(realm, limits), dead_spec(realm, limits), seen_spec(realm, limits.replicas)]
+    made.append(
+        StreamSpec(
+            name=epochs_stream(realm),
+            subjects=(f"{realm}.epochs.>",),
+            limits=StreamLimits(max_bytes=EPOCHS_BYTES, max_age_s=FOREVER, replicas=limits.replicas),
+            per_subject=1,
+            shrink=False,
+        )
+    )
+    for job in layout.jobs:
+        root = f"{realm}.shard.{job}"
+        kept = StreamLimits(max_age_s=FOREVER, replicas=limits.replicas)
+        for name, subjects in (("in", (f"{root}.in.*",)), ("out", (f"{root}.out.*", f"{root}.ok.*.*"))):
+            made.append(
+                StreamSpec(
+                    name=f"agentbus_{realm}_shard_{job}_{name}",
+                    subjects=subjects,
+                    limits=kept,
+                    refuse_when_full=True,
+                    shrink=False,
+                )
+            )
+    rooms = {name: layout.rooms.get(name, bucket_bytes) for name in layout.buckets}
+    rooms |= dict.fromkeys(map(leases_of, layout.jobs), bucket_bytes)
+    rooms |= {bucket_of(escrow): layout.rooms.get(escrow, bucket_bytes) for escrow in layout.escrows}
+    for bucket, room in rooms.items():
+        made.append(
+            StreamSpec(
+                name=f"KV_{realm}_{bucket}",
+                subjects=(f"$KV.{realm}_{bucket}.>",),
+                limits=StreamLimits(max_bytes=room, max_age_s=FOREVER, replicas=limits.replicas),
+                per_subject=ONE,
+                shrink=False,
+                batches=True,
+                message_ttl=True,
+                refuse_when_full=True,
+            )
+        )
+    return made

@@ -1,0 +1,130 @@
+"""Publishes the realm's voter sets, in a stream that holds the newest one.
+
+Invariants: a set is stored by compare-and-set on the set that this enroller has stored or seen last. An enroller that
+finds another's set there has been replaced, and issues no more. Nobody gets a set before it is stored. Anything without
+an enroller's signature is replaced: a client can have JetStream's answers stored there, by naming the subject as its
+reply subject.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from hashlib import sha256
+
+from ...agents._context import Context
+from ...errors import AgentBusError, Conflict
+from ..electorate._model import EpochSet, Member
+from ..electorate._voter_set_follower import epochs_stream, epochs_subject
+
+STORE_S = 2.0
+"""Seconds that storing a set may take; it is tried again."""
+MAX_TRIED = 4096
+"""Sets that were tried and not acknowledged, and are known again: more than there are in a quarter of an hour."""
+
+
+class Publisher:
+    """One enroller's.
+
+    Args:
+        realm: its name.
+        genuine: whether an enroller of the realm has signed a set.
+
+    Attributes:
+        published: the newest set that is stored.
+        issues: whether this enroller may issue sets: it has seen the realm's newest, and nobody has replaced it.
+    """
+
+    def __init__(self, realm: str, genuine: Callable[[bytes], bool]) -> None:
+        self._genuine = genuine
+        self.published = b""
+        self.issues = False
+        self._stream, self._subject = epochs_stream(realm), epochs_subject(realm)
+        self._sequence = 0
+        self._tried: dict[str, None] = {}
+        self._replaced = False
+        self._lock = asyncio.Lock()
+
+    async def find(self, ctx: Context) -> bytes | None:
+        """The realm's newest set, empty for none; None if this enroller was replaced. Raises `StorageFailed`,
+        `NotConnected`."""
+        if self._replaced:
+            return None
+        found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
+        self._sequence, self.published = (found.sequence, found.body) if found is not None else (0, b"")
+        return self.published
+
+    async def publish(self, ctx: Context, signed: bytes) -> None:
+        """Stores a set, unless it is stored. A failure is logged; call again then."""
+        async with self._lock:
+            if not self.issues or not signed or signed == self.published:
+                return
+            name = sha256(signed).hexdigest()
+            self._tried[name] = None
+            if len(self._tried) > MAX_TRIED:
+                del self._tried[next(iter(self._tried))]
+            try:
+                stored = await ctx.transport.store(
+                    self._subject, signed, message_id=name, expected=self._sequence, timeout_s=STORE_S
+                )
+            except Conflict:
+                await self._other(ctx)
+            except AgentBusError as error:
+                ctx.log.warning("the voter set is not published yet", why=str(error))
+            else:
+                self._sequence, self.published = stored.sequence, signed
+                self._tried.clear()
+
+    async def repair(self, ctx: Context) -> None:
+        """Stores the newest set again if something without an enroller's signature has replaced it."""
+        async with self._lock:
+            if not self.issues or not self.published:
+                return
+            with suppress(AgentBusError):  # the next time, then
+                found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
+                if found is not None and self._genuine(found.body):
+                    return
+                expected = found.sequence if found is not None else 0
+                name = f"{sha256(self.published).hexdigest()}:{expected}"
+                stored = await ctx.transport.store(
+                    self._subject, self.published, message_id=name, expected=expected, timeout_s=STORE_S
+                )
+                self._sequence = stored.sequence
+                ctx.log.error("the stored voter set had no enroller's signature: it was replaced")
+
+    async def _other(self, ctx: Context) -> None:
+        """Another set was stored meanwhile: its own, whose acknowledgement was lost or late, or that of another
+        enroller."""
+        try:
+            found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
+        except AgentBusError:
+            return
+        if found is not None and sha256(found.body).hexdigest() in self._tried:
+            self._sequence, self.published = found.sequence, found.body
+            return
+        if found is None or not self._genuine(found.body):
+            self._sequence = found.sequence if found is not None else 0
+            ctx.log.error("the stored voter set has no enroller's signature: it will be replaced")
+            return
+        self.issues, self._replaced = False, True
+        ctx.log.error("another enroller issues this realm's voter sets: this one issues none any more")
+
+
+def with_seats(members: Iterable[Member], newest: EpochSet, now_s: float, valid_s: float) -> tuple[Member, ...]:
+    """Members as older books know them, and those that only a newer set does: these are taken to be enrolled for
+    `valid_s` from now, with the vote that they have there, or without."""
+    known = {member.key: member for member in members}
+    nodes = {seat.node for seat in newest.seats if seat.key not in known}
+    for seat in newest.seats:
+        if seat.key not in known:
+            known[seat.key] = Member(
+                key=seat.key,
+                node=seat.node,
+                issued_s=now_s,
+                until_s=now_s + valid_s,
+                sponsor=seat.sponsor,
+                votes_from_s=0.0 if seat.votes else None,
+            )
+    mine = {seat.key for seat in newest.seats}
+    return tuple(member for member in known.values() if member.key in mine or member.node not in nodes)

@@ -1,0 +1,325 @@
+"""Moves the streams of a single server into a cluster. Without that, the server would delete them when it joins.
+
+Meanwhile both run on this machine, on loopback: the single server on its data, and the cluster's servers on new
+folders. JetStream's own snapshots move each stream, with its numbers, times and consumers. The old data stays beside
+the new, as ``jetstream.before``.
+
+Reference: NATS documentation, "JetStream wire API", snapshot and restore.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import shutil
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from errno import EADDRINUSE
+from pathlib import Path
+from typing import Any
+
+from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed
+from ...transports.embedded.binary import find_server
+from ...transports.embedded.guardian import free_port, listen_once
+from ...transports.nats.transport import Endpoint, NatsTransport
+from ...transports.transport import NO_RESPONDERS, Headers
+from .._credentials import read_secret, write_secret
+from .._keys import KeyPair
+from ._folder import RealmFolder
+from ._server_config import listens
+from ._server_process import end_with_parent
+from ._state import read_state
+
+LOOPBACK = "127.0.0.1"
+CHUNK = 128 * 1024
+READY_S = 60.0
+"""Seconds for the servers to come up, and for a stream to have all its copies."""
+ANSWER_S = 30.0
+AGAIN_S = 0.05
+"""Seconds after which an unanswered message is sent again."""
+DATA, NEW, BEFORE = "jetstream", "jetstream.new", "jetstream.before"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Move:
+    """The data to move.
+
+    Attributes:
+        accounts: the text of an ``accounts.conf`` in which the streams' account takes users, for the server alone and
+            for the cluster.
+        user: the JWT of a user of that account, and its key.
+        names: of the cluster's servers; the first has the data.
+        folders: of the same.
+        realm: the cluster's name.
+        disk_bytes: that each server may use.
+    """
+
+    accounts: tuple[str, str]
+    user: tuple[KeyPair, str]
+    names: Sequence[str]
+    folders: Sequence[Path]
+    realm: str
+    disk_bytes: int
+
+
+def put_back(folders: Sequence[Path]) -> None:
+    """Undoes a move that was killed: puts the data back in its place, and removes the rest. Raises `ConfigurationError`
+    if a server may have run on the moved data since."""
+    first = folders[0]
+    if (first / BEFORE).exists():
+        if (first / DATA).exists():
+            raise ConfigurationError(
+                f"{first / DATA} was moved into a cluster before, and the command was killed then. If no server has "
+                f"run since, replace it by {first / BEFORE}, and try again; or else move {BEFORE} away"
+            )
+        (first / BEFORE).rename(first / DATA)
+    for folder in folders:
+        shutil.rmtree(folder / NEW, ignore_errors=True)
+    for folder in folders[1:]:
+        shutil.rmtree(folder / DATA, ignore_errors=True)
+
+
+async def move_data(move: Move) -> list[str]:
+    """Fills the cluster's new folders, and puts them in place; returns the names of the streams.
+
+    Raises:
+        ServerFailed: a server does not come up; the text holds the end of what it said.
+        StorageFailed: a stream could not be moved. Everything is as it was.
+    """
+    first = move.folders[0]
+    put_back(move.folders)
+    for folder in move.folders:
+        folder.mkdir(mode=0o700, exist_ok=True)
+    if not (first / DATA).exists():
+        return []  # it has never run
+    try:
+        streams = await _moved(move)
+    except BaseException:
+        for folder in move.folders:
+            shutil.rmtree(folder / NEW, ignore_errors=True)
+        raise
+    # The old data leaves its place first. If the command is killed here, `put_back` finds it and undoes the rest.
+    (first / DATA).rename(first / BEFORE)
+    for folder in move.folders:
+        (folder / NEW).rename(folder / DATA)
+    return streams
+
+
+async def _moved(move: Move) -> list[str]:
+    routes = [free_port(LOOPBACK, 0) for _ in move.names]
+    word = secrets.token_urlsafe(16)
+    together = {
+        "name": move.realm,
+        "host": LOOPBACK,
+        "authorization": {"user": "move", "password": word, "timeout": 5},
+        "routes": [f"nats-route://move:{word}@{LOOPBACK}:{port}" for port in routes],
+    }
+    async with AsyncExitStack() as stack:
+        old = await stack.enter_async_context(_served(move, 0, DATA, {}))
+        clustered = [
+            await stack.enter_async_context(_served(move, number, NEW, {"cluster": {**together, "port": port}}))
+            for number, port in enumerate(routes)
+        ]
+        source = await stack.enter_async_context(_connected(old, move))
+        target = await stack.enter_async_context(_connected(clustered[0], move))
+        await _ready(source)
+        await _ready(target)
+        names: list[str] = []
+        while True:
+            told = await _asked(source, "$JS.API.STREAM.NAMES", {"offset": len(names)})
+            names += told.get("streams") or []
+            if len(names) >= told["total"]:
+                break
+        for name in names:
+            await _move_stream(source, target, name, min(3, len(move.names)))
+        for name in names:  # after all were moved, since the servers copy them meanwhile
+            await _until_copied(target, name)
+        return names
+
+
+@asynccontextmanager
+async def _served(move: Move, number: int, data: str, more: Mapping[str, Any]) -> AsyncGenerator[str]:
+    """A server of its own on a folder's data; its URL."""
+    folder, port = move.folders[number], free_port(LOOPBACK, 0)
+    settings = {
+        "server_name": move.names[number],
+        "host": LOOPBACK,
+        "port": port,
+        "jetstream": {"store_dir": f"./{data}", "max_file_store": move.disk_bytes},
+        **more,
+    }
+    # A server alone keeps its data below that folder, in another one.
+    text = move.accounts[bool(more)] + "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())
+    stem = f"moving-{data}"
+    write_secret(folder / f"{stem}.conf", text)
+    binary = await asyncio.to_thread(find_server)
+    with (folder / f"{stem}.out").open("wb") as output:
+        process = await asyncio.create_subprocess_exec(
+            binary, "-c", f"{stem}.conf", cwd=folder, stdout=output, stderr=output, preexec_fn=end_with_parent
+        )
+    try:
+        yield f"nats://{LOOPBACK}:{port}"
+        if process.returncode is not None:
+            raise ServerFailed(f"a server has ended: {(folder / f'{stem}.out').read_text('utf-8', 'replace')[-1000:]}")
+    finally:
+        if process.returncode is None:
+            process.terminate()
+            await process.wait()
+        for suffix in ("conf", "out"):
+            (folder / f"{stem}.{suffix}").unlink(missing_ok=True)
+
+
+@asynccontextmanager
+async def _connected(url: str, move: Move) -> AsyncGenerator[NatsTransport]:
+    pair, jwt = move.user
+
+    async def endpoint() -> Endpoint:
+        return Endpoint(url=url, jwt=jwt, sign=pair.sign)
+
+    transport = NatsTransport(url, name="move", resolve=endpoint)
+    await transport.connect(timeout_s=READY_S)
+    try:
+        yield transport
+    finally:
+        await transport.close()
+
+
+async def _ready(transport: NatsTransport) -> None:
+    """Waits until JetStream answers."""
+    deadline = asyncio.get_running_loop().time() + READY_S
+    while True:
+        try:
+            await _asked(transport, "$JS.API.INFO", {}, timeout_s=1.0)
+            return
+        except (StorageFailed, NotConnected):
+            if asyncio.get_running_loop().time() >= deadline:
+                raise
+            await asyncio.sleep(0.2)
+
+
+async def _move_stream(source: NatsTransport, target: NatsTransport, name: str, copies: int) -> None:
+    chunks: asyncio.Queue[tuple[bytes, str, Headers]] = asyncio.Queue()
+
+    def receive(_subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        chunks.put_nowait((body, reply, headers or {}))
+
+    inbox = f"{source.inbox}.snapshot.{secrets.token_hex(8)}"
+    listening = source.subscribe(inbox, receive)
+    try:
+        wanted = {"deliver_subject": inbox, "chunk_size": CHUNK}
+        told = await _asked(source, f"$JS.API.STREAM.SNAPSHOT.{name}", wanted)
+        config = {**told["config"], "num_replicas": copies}
+        restoring = {"config": config, "state": told["state"]}
+        to = (await _asked(target, f"$JS.API.STREAM.RESTORE.{name}", restoring))["deliver_subject"]
+        while True:
+            async with asyncio.timeout(ANSWER_S):
+                body, reply, headers = await chunks.get()
+            if "Status" in headers:  # it looks like the end, and is not
+                why = f"{headers['Status']} {headers.get('Description', '')}".strip()
+                raise StorageFailed(f"stream {name!r} could not be moved: its server gave up: {why}")
+            await _asked(target, to, body)
+            if reply:
+                source.send(reply, b"")
+            if not body:
+                return
+    except TimeoutError:
+        raise StorageFailed(f"stream {name!r} could not be moved: its server sends nothing any more") from None
+    finally:
+        listening.unsubscribe()
+
+
+async def _until_copied(transport: NatsTransport, name: str) -> None:
+    """Waits until each server has its copy."""
+    deadline = asyncio.get_running_loop().time() + READY_S
+    while True:
+        told = await _asked(transport, f"$JS.API.STREAM.INFO.{name}", {})
+        cluster: dict[str, Any] = told.get("cluster") or {}
+        replicas: list[dict[str, Any]] = cluster.get("replicas") or []
+        if cluster.get("leader") and all(each.get("current") and not each.get("lag") for each in replicas):
+            return
+        if asyncio.get_running_loop().time() >= deadline:
+            raise StorageFailed(f"stream {name!r}: not all servers have their copy after {READY_S:g} s")
+        await asyncio.sleep(0.2)
+
+
+async def _asked(
+    transport: NatsTransport, subject: str, request: Mapping[str, Any] | bytes, *, timeout_s: float = ANSWER_S
+) -> dict[str, Any]:
+    """The answer; nothing for an empty one. As long as nobody listens it is sent again: what one server of a cluster
+    has begun to listen to, the others learn a moment later. Raises `StorageFailed`."""
+    answers: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue()
+
+    def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
+        answers.put_nowait((body, not body and (headers or {}).get("Status") == NO_RESPONDERS["Status"]))
+
+    inbox = f"{transport.inbox}.move.{secrets.token_hex(8)}"  # its own: no late answer is taken for the next one's
+    listening = transport.subscribe(inbox, receive)
+    try:
+        async with asyncio.timeout(timeout_s):
+            while True:
+                transport.send(subject, request if isinstance(request, bytes) else json.dumps(request).encode(), inbox)
+                body, unheard = await answers.get()
+                if not unheard:
+                    break
+                await asyncio.sleep(AGAIN_S)
+    except TimeoutError:
+        raise StorageFailed(f"{subject}: no answer within {timeout_s:g} s") from None
+    finally:
+        listening.unsubscribe()
+    if body.startswith(b"-ERR"):  # of a stream's chunk that could not be kept
+        raise StorageFailed(f"{subject}: {body.decode('utf-8', 'replace')}")
+    told: dict[str, Any] = json.loads(body or b"{}")
+    if error := told.get("error"):
+        raise StorageFailed(f"{subject}: {error.get('description')}")
+    return told
+
+
+async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> list[str]:
+    """Turns a single server, which must be stopped, into a cluster; returns the names of its streams.
+
+    Args:
+        servers: how many; 3, say.
+        hosts, listen: as of `RealmFolder.grow`.
+
+    Raises:
+        ConfigurationError: it is a cluster already, or its server still runs.
+        ServerFailed, StorageFailed: as `move_data`. The realm is as it was.
+    """
+    if realm.state.servers > 1:
+        raise ConfigurationError(f"the realm has {realm.state.servers} servers: only one alone becomes a cluster")
+    if not 2 <= servers <= 9:
+        raise ConfigurationError("a cluster has 2 to 9 servers, best 3")
+    realm.check_growth(servers, hosts)  # before anything is moved
+    path = realm.server() / "server.conf"
+    text = read_secret(path, "agentbus realm init makes one")
+    host, port = listens(text)
+    try:
+        listen_once(host, port)
+    except OSError as error:
+        if error.errno == EADDRINUSE:
+            where = realm.public.urls[0]
+            raise ConfigurationError(f"a server still runs at {where}: stop it first, its data is moved") from None
+    move = Move(
+        accounts=(
+            realm.accounts(realm.account_jwt(now_s), now_s, full=False, connections=-1),
+            realm.accounts(realm.account_jwt(now_s), now_s, full=False, connections=-1, servers=servers),
+        ),
+        user=realm.streams_user(now_s),
+        names=[f"{realm.public.realm}-{number + 1}" for number in range(servers)],
+        folders=[realm.server(number + 1).absolute() for number in range(servers)],
+        realm=realm.public.realm,
+        disk_bytes=realm.state.disk_bytes,
+    )
+    streams = await move_data(move)
+    try:
+        realm.grow(servers, hosts, now_s, listen=listen)
+    except BaseException:
+        if read_state(realm.folder).servers == 1:  # no server has run on the moved data
+            write_secret(path, text)
+            if (move.folders[0] / BEFORE).exists():
+                shutil.rmtree(move.folders[0] / DATA, ignore_errors=True)
+            put_back(move.folders)
+        raise
+    return streams

@@ -1,0 +1,168 @@
+"""An enroller's register file: the members, the newest voter set, the quotas' counts, and the one-time tokens.
+
+Invariants: the file is replaced in one step and by one process at a time, so a killed process leaves it as it was
+before or after a change, never between. Of a token only the public half of its key is stored, so a reader of the file
+can't use it. A file that can't be read is an error, because without it every name would be free.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Generator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from ...errors import ConfigurationError
+from .._credentials import read_secret, write_secret
+from .._model import Token
+from ..electorate._model import Member
+from ._folder_lock import locked
+
+BOOKS = "register.json"
+LOCK = "register.lock"
+LOCK_S = 2.0
+"""Seconds to wait for another process that uses the file."""
+Counted = dict[bytes, list[tuple[float, bytes]]]
+"""A quota's counts: for each sponsor the times, and the newcomers."""
+
+
+@dataclass(slots=True)
+class Books:
+    """Attributes: members: the enrolled identities. signed: the newest voter set; empty before the first. quotas: the
+    counts of each quota of the enroller's policy, in the policy's order. tokens: the valid tokens, by public key.
+    former: members whose node has another key now, while their own is still valid.
+    """
+
+    members: tuple[Member, ...] = ()
+    signed: bytes = b""
+    quotas: list[Counted] = field(default_factory=list[Counted])
+    tokens: dict[bytes, Token] = field(default_factory=dict[bytes, Token])
+    former: tuple[Member, ...] = ()
+
+    def follow(self, former: bytes, key: bytes) -> None:
+        """Moves a sponsor's counts to its new key."""
+        for counted in self.quotas:
+            if former != key and former in counted:
+                counted[key] = sorted([*counted.pop(former), *counted.get(key, ())])
+
+    def keys_of(self, node: str) -> list[bytes]:
+        """A node's valid keys, the present one first."""
+        return [each.key for each in (*self.members, *self.former) if each.node == node]
+
+
+@contextmanager
+def open_books(enroller: Path) -> Generator[Books]:
+    """The register file in an enroller's folder, for this process alone. Changes are stored when the block ends without
+    an error.
+
+    Raises:
+        ConfigurationError: it can't be read or written. Busy: another process uses it.
+    """
+    with locked(enroller / LOCK, str(enroller / BOOKS), LOCK_S):
+        books = read_books(enroller)
+        before, members = _told(books), books.members
+        yield books
+        books.former = _former(books, members, time.time())
+        if (told := _told(books)) != before:
+            write_secret(enroller / BOOKS, json.dumps(told) + "\n")
+
+
+def _former(books: Books, before: tuple[Member, ...], now_s: float) -> tuple[Member, ...]:
+    """Members whose node has another key now, while their own is still valid."""
+    present = {member.key for member in books.members}
+    return tuple(each for each in (*books.former, *before) if each.key not in present and each.until_s > now_s)
+
+
+def read_books(enroller: Path) -> Books:
+    """The register file's present contents. Raises `ConfigurationError`."""
+    path = enroller / BOOKS
+    if not path.exists():
+        return Books()
+    try:
+        return _read(json.loads(read_secret(path, "agentbus identity enroll --realm-dir makes one")))
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ConfigurationError(f"{path} is damaged: put a copy back, as it holds the names of all members") from None
+
+
+def _told(books: Books) -> dict[str, Any]:
+    return {
+        "members": [*map(_told_member, books.members)],
+        "former": [*map(_told_member, books.former)],
+        "signed": _text(books.signed),
+        "quotas": [
+            {_text(sponsor): [[at, _text(key)] for at, key in counted] for sponsor, counted in quota.items()}
+            for quota in books.quotas
+        ],
+        "tokens": {
+            _text(key): {
+                "node": token.node,
+                "role": token.role,
+                "names": list(token.names),
+                "jobs": list(token.jobs),
+                "until_s": token.until_s,
+                "used_by": _text(token.used_by),
+            }
+            for key, token in books.tokens.items()
+        },
+    }
+
+
+def _told_member(member: Member) -> dict[str, Any]:
+    return {
+        "key": _text(member.key),
+        "node": member.node,
+        "role": member.role,
+        "issued_s": member.issued_s,
+        "until_s": member.until_s,
+        "sponsor": _text(member.sponsor),
+        "votes_from_s": member.votes_from_s,
+        "by_hand_s": member.by_hand_s,
+    }
+
+
+def _read_member(told: Mapping[str, Any]) -> Member:
+    return Member(
+        key=_bytes(told["key"]),
+        node=str(told["node"]),
+        role=str(told["role"]),
+        issued_s=float(told["issued_s"]),
+        until_s=float(told["until_s"]),
+        sponsor=_bytes(told["sponsor"]),
+        votes_from_s=None if told["votes_from_s"] is None else float(told["votes_from_s"]),
+        by_hand_s=float(told.get("by_hand_s", 0.0)),
+    )
+
+
+def _read(told: Mapping[str, Any]) -> Books:
+    return Books(
+        members=tuple(map(_read_member, told["members"])),
+        former=tuple(map(_read_member, told.get("former", ()))),
+        signed=_bytes(told["signed"]),
+        quotas=[
+            {_bytes(sponsor): [(float(at), _bytes(key)) for at, key in counted] for sponsor, counted in quota.items()}
+            for quota in told["quotas"]
+        ],
+        tokens={
+            _bytes(key): Token(
+                node=str(each["node"]),
+                role=str(each["role"]),
+                names=tuple(map(str, each["names"])),
+                jobs=tuple(map(str, each["jobs"])),
+                until_s=float(each["until_s"]),
+                used_by=_bytes(each.get("used_by", "")),
+            )
+            for key, each in told["tokens"].items()
+        },
+    )
+
+
+def _text(value: bytes) -> str:
+    return b64encode(value).decode()
+
+
+def _bytes(text: str) -> bytes:
+    return b64decode(text, validate=True)

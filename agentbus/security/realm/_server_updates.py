@@ -1,0 +1,204 @@
+"""Sends the operator's changes to the servers, so that they count at once: an account's new JWT, and new certificates.
+Connects as the system account.
+
+A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads
+``accounts.conf`` when it starts again. Servers of a cluster store the JWT and tell one another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
+from ...transports.nats.transport import Endpoint, NatsTransport
+from ...transports.transport import Headers
+from .._keys import KeyPair, Kind
+from .._tls import trusting
+from ._folder import SYSTEM_S, RealmFolder
+from ._identity_issuer import Wanted, issue
+from ._jwt import decode
+
+OPERATOR_NODE = "operator"
+QUIET_S = 2.0
+"""Seconds without a further answer after which the missing servers count as stopped. Busy servers answer late."""
+
+
+async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5.0, streams: bool = False) -> list[str]:
+    """Sends the account's JWT; returns the names of the servers that have accepted it. With `streams`, the JWT of the
+    streams' account is sent first, because the users' account can import only the subjects that it exports.
+
+    Raises:
+        NotConnected: no server is there, or none answered.
+        Unauthorized: a server did not take it; the text says why.
+    """
+    full = realm.state.servers > 1
+    accounts = {realm.offline("streams", Kind.ACCOUNT).public: realm.streams_jwt(now_s)} if streams else {}
+    accounts[realm.public.account] = jwt
+    if not full:
+        await _enter(realm, now_s, timeout_s)
+    answers: list[dict[str, Any]] = []
+    async with _system(realm, now_s, timeout_s) as transport:
+        for account, claims in accounts.items():
+            subject = "$SYS.REQ.CLAIMS.UPDATE" if full else f"$SYS.REQ.ACCOUNT.{account}.CLAIMS.UPDATE"
+            answers += await _asked(transport, subject, claims.encode(), realm.state.servers, timeout_s)
+    taken: list[str] = []
+    for answer in answers:
+        told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
+        if told.get("code") != 200:
+            raise Unauthorized(f"a server did not take the account: {told.get('description', 'no reason given')}")
+        taken.append(_name(answer))
+    return sorted({name for name in taken if taken.count(name) == len(accounts)})
+
+
+async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Takes over revocations that the servers know and this folder does not: see `RealmFolder.take_over`.
+
+    Raises:
+        ConfigurationError: this folder is an older copy. NotConnected: no server is there, or none answered.
+    """
+    public = realm.public
+    (found,) = await ask_servers(realm, [f"$SYS.REQ.ACCOUNT.{public.account}.INFO"], now_s, timeout_s)
+    for jwt in {str(data["jwt"]) for data in found.values() if "jwt" in data}:
+        claims = decode(jwt)
+        if (claims["iss"], claims["sub"]) == (public.operator, public.account):
+            realm.take_over(claims, now_s)
+
+
+async def ask_servers(
+    realm: RealmFolder, subjects: Sequence[str], now_s: int, timeout_s: float
+) -> list[dict[str, dict[str, Any]]]:
+    """Send each request of the system account to all servers. Returns the answers to each, by the server's name."""
+    await _enter(realm, now_s, timeout_s)
+    async with _system(realm, now_s, timeout_s) as transport:
+        answers = [await _asked(transport, subject, b"", realm.state.servers, timeout_s) for subject in subjects]
+    return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
+
+
+def untold(realm: RealmFolder, told: Sequence[str]) -> list[str]:
+    """The names of the realm's servers that did not answer."""
+    names = [f"{realm.public.realm}-{number + 1}" for number in range(realm.state.servers)]
+    return [name for name in names if name not in told]
+
+
+async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[str]:
+    """Makes the servers read their configuration and certificates anew, and sends them the account's JWT, because their
+    own files may be older. No client is cut off. Returns the names of the servers that have done so.
+
+    Raises:
+        NotConnected: no server is there, or none answered.
+        ServerFailed: a server did not do so; the text says why.
+        Unauthorized: as `push`.
+    """
+    done: list[str] = []
+    async with _system(realm, now_s, timeout_s) as transport:
+        servers = await _asked(transport, "$SYS.REQ.SERVER.PING", b"", realm.state.servers, timeout_s)
+        for server in servers:
+            subject = f"$SYS.REQ.SERVER.{server['server']['id']}.RELOAD"
+            for answer in await _asked(transport, subject, b"", 1, timeout_s):
+                if error := answer.get("error"):
+                    why = str(error.get("description", "no reason given"))[:200]
+                    raise ServerFailed(f"server {_name(answer)} goes on as it was, start it again: {why}")
+                done.append(_name(answer))
+    await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
+    return sorted(done)
+
+
+async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Deletes streams with their data. A missing stream is no error.
+
+    Raises:
+        NotConnected: no server is there, or none answered. StorageFailed: one could not be deleted; the text says why.
+    """
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        for stream in streams:
+            (answer,) = await _asked(transport, f"$JS.API.STREAM.DELETE.{stream}", b"", 1, timeout_s)
+            error: dict[str, Any] = answer.get("error") or {}
+            if error and error.get("code") != 404:
+                raise StorageFailed(f"stream {stream!r} could not be deleted: {error.get('description')}")
+
+
+async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
+    """Connects to the realm's account once. Before the first connection a server that holds accounts in memory forgets
+    a new JWT, though it confirms it, and no server tells of such an account."""
+    with suppress(ConfigurationError, Unauthorized):
+        async with connect_as(realm, "joiner", now_s, timeout_s):
+            pass
+
+
+@asynccontextmanager
+async def connect_as(realm: RealmFolder, role: str, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+    """Connect to the realm's account with a short-lived user of a role. The node's name is `OPERATOR_NODE`."""
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role=role)
+    user = issue(wanted, realm.signing(role), realm.public, now_s, SYSTEM_S).jwt
+    async with _link(realm, pair, user, timeout_s, inbox=f"{realm.public.realm}.in.{OPERATOR_NODE}.own") as transport:
+        yield transport
+
+
+@asynccontextmanager
+async def _system(realm: RealmFolder, now_s: int, timeout_s: float) -> AsyncGenerator[NatsTransport]:
+    """A connection of the system account. Raises `NotConnected`, `Unauthorized`."""
+    pair, user = realm.system_user(now_s)
+    async with _link(realm, pair, user, timeout_s) as transport:
+        yield transport
+
+
+@asynccontextmanager
+async def _link(
+    realm: RealmFolder, pair: KeyPair, user: str, timeout_s: float, inbox: str = ""
+) -> AsyncGenerator[NatsTransport]:
+    """A user's connection. Raises `NotConnected`, `Unauthorized`."""
+    public = realm.public
+
+    async def endpoint() -> Endpoint:
+        return Endpoint(url=public.url, jwt=user, sign=pair.sign, tls=trusting(public), tls_first=public.tls_first)
+
+    tls = trusting(public)
+    transport = NatsTransport(public.url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
+    await transport.connect(timeout_s=timeout_s)
+    try:
+        yield transport
+    finally:
+        await transport.close()
+
+
+def _name(answer: Mapping[str, Any]) -> str:
+    return str(answer.get("server", {}).get("name", ""))
+
+
+async def _asked(
+    transport: NatsTransport, subject: str, body: bytes, expected: int, timeout_s: float
+) -> list[dict[str, Any]]:
+    """The answers of the servers, of which `expected` are awaited. Raises `NotConnected` if none answers."""
+    answers: list[dict[str, Any]] = []
+    news = asyncio.Event()
+
+    def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
+        if body:
+            answers.append(json.loads(body))
+        news.set()
+
+    reply = f"{transport.inbox}.{secrets.token_hex(4)}"  # A late answer must not count for the next request.
+    listening = transport.subscribe(reply, receive)
+    transport.send(subject, body, reply)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    try:
+        while len(answers) < expected:
+            news.clear()
+            async with asyncio.timeout_at(min(deadline, loop.time() + QUIET_S) if answers else deadline):
+                await news.wait()
+    except TimeoutError:
+        pass  # those that have answered have taken it; the others hear of it from these
+    finally:
+        listening.unsubscribe()
+    if not answers:
+        raise NotConnected(
+            f"no server answered within {timeout_s:g} s: is the realm's system account that of {transport.url}?"
+        )
+    return answers

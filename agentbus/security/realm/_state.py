@@ -1,0 +1,87 @@
+"""The contents of ``realm.json``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+from ...errors import ConfigurationError
+from .._credentials import RealmFile, read_secret
+from ._permissions import Layout
+
+REALM = "realm.json"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RealmState:
+    """A realm's state, as stored in ``realm.json``.
+
+    Attributes:
+        public: the facts that members know.
+        layout: its buckets, jobs and ledgers.
+        revoked: users, each with the time up to which their enrolments are void.
+        servers: how many; 1: alone, without a resolver that is pushed to.
+        disk_bytes: of its streams.
+        made_s: when it was created, seconds since 1970. The operator's JWT always has this time, because running
+            servers accept no other.
+    """
+
+    public: RealmFile
+    layout: Layout
+    revoked: Mapping[str, int] = field(default_factory=dict[str, int])
+    servers: int = 1
+    disk_bytes: int = 8 << 30
+    made_s: int = 0
+
+    def as_json(self) -> dict[str, Any]:
+        """The state as a value for JSON."""
+        layout = self.layout
+        return {
+            "realm": self.public.as_json(),
+            "buckets": {name: list(keys) for name, keys in layout.buckets.items()},
+            "jobs": list(layout.jobs),
+            "escrows": list(layout.escrows),
+            "rooms": dict(layout.rooms),
+            "former_jobs": list(layout.former_jobs),
+            "former_escrows": list(layout.former_escrows),
+            "revoked": dict(self.revoked),
+            "servers": self.servers,
+            "disk_bytes": self.disk_bytes,
+            "made_s": self.made_s,
+        }
+
+    @classmethod
+    def of_json(cls, told: Mapping[str, Any]) -> Self:
+        """The state that `as_json` told of. Raises `ConfigurationError`."""
+        try:
+            public = RealmFile.of_json(told["realm"])
+            return cls(
+                public=public,
+                layout=Layout(
+                    realm=public.realm,
+                    buckets={str(name): tuple(map(str, keys)) for name, keys in told["buckets"].items()},
+                    jobs=tuple(map(str, told["jobs"])),
+                    escrows=tuple(map(str, told["escrows"])),
+                    rooms={str(name): int(room) for name, room in told.get("rooms", {}).items()},
+                    former_jobs=tuple(map(str, told.get("former_jobs", ()))),
+                    former_escrows=tuple(map(str, told.get("former_escrows", ()))),
+                ),
+                revoked={str(user): int(at) for user, at in told["revoked"].items()},
+                servers=int(told["servers"]),
+                disk_bytes=int(told["disk_bytes"]),
+                made_s=int(told.get("made_s", 0)),
+            )
+        except (KeyError, TypeError, ValueError, AttributeError) as error:
+            raise ConfigurationError(f"not a realm: {type(error).__name__}: {error}") from None
+
+
+def read_state(folder: Path) -> RealmState:
+    """Reads ``realm.json`` in a folder. Raises `ConfigurationError`."""
+    text = read_secret(folder / REALM, "agentbus realm init makes a realm")
+    try:
+        return RealmState.of_json(json.loads(text))
+    except ValueError as error:
+        raise ConfigurationError(f"{folder / REALM}: {error}") from None

@@ -1,0 +1,176 @@
+"""The agent that keeps the scores of the senders to its node.
+
+A node that hosts it drops the messages of graylisted keys, and counts them. The node's agents get a `Fault` of kind
+`MISBEHAVING`, and another with ``recovered`` when the key is heard again. Healing or the operator decides what else to
+do. A score is one node's own opinion, and is not told to other nodes.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from contextlib import suppress
+from typing import ClassVar
+
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on, on_start
+from ...agents._supervision import Supervision
+from ...errors import AgentBusError
+from ...faults import FALSE_ACCUSER, LYING, MISBEHAVING, Fault
+from ...limits import BROKEN, INVALID, KEPT, Principal
+from .._keys import public_nkey
+from ..electorate import Electorate
+from ._config import ScoreConfig
+from ._machine import Scores
+from ._model import Departed, Did, Introduced, Level, Moved
+
+TICK_S = 1.0
+MAX_UNTOLD = 1024
+CONVICTIONS = {LYING: INVALID, FALSE_ACCUSER: INVALID}
+CONVICTED = 2.0
+"""How many `INVALID` events a quorum's verdict counts as."""
+
+
+class Scorekeeper(Agent):
+    """Keeps the scores of the senders to this node, and says which of them to ignore.
+
+    It is a `Watcher` and a `peers.Electorate`: a key below the first threshold has no vote here.
+
+    Args:
+        config: the settings.
+        electorate: the voter set, which links nodes to keys, and keys to sponsors; by default that of the node's
+            identity. Without one, only reports about keys count, and reports about names do not.
+
+    Attributes:
+        scores: the scores.
+        dropped: how many frames were dropped unread.
+    """
+
+    version = "1.0.0"
+    supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+
+    def __init__(self, config: ScoreConfig | None = None, *, electorate: Electorate | None = None) -> None:
+        self.scores = Scores(config)
+        self.dropped = 0
+        self._electorate = electorate
+        self._epoch = 0
+        self._enrolled: set[bytes] = set()
+        self._own = b""  # its own node, which is not judged
+        self._untold: OrderedDict[bytes, Moved] = OrderedDict()
+        self._ctx: Context | None = None
+
+    # -- what the node asks and tells ------------------------------------------------------------------------------
+
+    def ignores(self, sender: Principal) -> bool:
+        """See `Watcher.ignores`."""
+        if sender not in self.scores.graylisted:
+            return False
+        self.dropped += 1
+        return True
+
+    def saw(self, sender: Principal, deed: str, count: float = 1.0, topic: str = "") -> None:
+        """See `Watcher.saw`. Reports about a name, and not a key, count only for kept and broken promises, because the
+        name in an unsigned message is only a claim.
+
+        Args:
+            topic: where; see `ScoreConfig.topics`.
+        """
+        key = sender if isinstance(sender, bytes) else None
+        if key is None and isinstance(sender, str) and deed in (KEPT, BROKEN):
+            key = self._key_of(sender)
+        if key is not None and self._ctx is not None and key != self._own:
+            self._note(self.scores.handle(Did(key=key, kind=deed, count=count, topic=topic), self._ctx.now()))
+
+    # -- what others ask -------------------------------------------------------------------------------------------
+
+    def level(self, node: str) -> Level:
+        """The level of a node; `FULL` for an unknown one."""
+        seat = self._electorate.seat_of(node) if self._electorate else None
+        return self.scores.level(seat.key) if seat else Level.FULL
+
+    def votes(self, node: str, key: bytes | None = None) -> bool:
+        """Whether a node has a vote here. See `agentbus.peers.Electorate`."""
+        if self._electorate is not None and not self._electorate.votes(node, key):
+            return False
+        return (self.level(node) if key is None else self.scores.level(key)) is Level.FULL
+
+    # -- life ------------------------------------------------------------------------------------------------------
+
+    @on_start
+    async def wake(self, ctx: Context) -> None:
+        """Begins to count."""
+        self._ctx = ctx
+        if self._electorate is None and isinstance(ctx.electorate, Electorate):
+            self._electorate = ctx.electorate
+        self._look(ctx.now())
+
+    @every(TICK_S)
+    async def act(self, ctx: Context) -> None:
+        """Applies decay, and publishes changed levels."""
+        self._look(ctx.now())
+        self._note(self.scores.tick(ctx.now()))
+        await self._tell(ctx)
+
+    @on(Fault, topic="{node}")
+    async def hear(self, fault: Fault, ctx: Context) -> None:
+        """A quorum has convicted an agent."""
+        kind = CONVICTIONS.get(fault.kind)
+        seat = self._electorate.seat_of(fault.node) if self._electorate else None
+        if kind is None or fault.recovered or seat is None or ctx.sender_epoch != ctx.epoch:
+            return
+        self.saw(seat.key, kind, CONVICTED)
+
+    # -- inside ----------------------------------------------------------------------------------------------------
+
+    def _key_of(self, agent: str) -> bytes | None:
+        if self._ctx is None or self._electorate is None:
+            return None
+        peer = self._ctx.peers.get(agent)
+        seat = self._electorate.seat_of(peer.node) if peer else None
+        return seat.key if seat else None
+
+    def _look(self, now: float) -> None:
+        """Takes over the members of the newest voter set."""
+        epoch = self._electorate.epoch if self._electorate else None
+        if epoch is None or epoch.number == self._epoch:
+            return
+        self._epoch = epoch.number
+        enrolled = {seat.key for seat in epoch.seats}
+        for key in sorted(self._enrolled - enrolled):
+            self._note(self.scores.handle(Departed(key), now))
+        for seat in epoch.seats:
+            self._note(self.scores.handle(Introduced(seat.key, seat.sponsor), now))
+        self._enrolled = enrolled
+        own = self._electorate.seat_of(self._ctx.node) if self._electorate and self._ctx else None
+        self._own = own.key if own else b""
+
+    def _note(self, moved: list[Moved]) -> None:
+        for move in moved:
+            if self._ctx is not None:
+                who = public_nkey(move.key)
+                log = self._ctx.log.bind(
+                    key=who, score=round(move.score, 3), why=move.why, level=move.level.name.lower()
+                )
+                (log.warning if move.level < move.before else log.info)("the level of a key has changed")
+            graylisted = Level.GRAYLISTED in (move.level, move.before)
+            if graylisted and (move.key in self._untold or len(self._untold) < MAX_UNTOLD):
+                self._untold[move.key] = move
+
+    async def _tell(self, ctx: Context) -> None:
+        for key, move in list(self._untold.items()):
+            seat = self._electorate.seat(key) if self._electorate else None
+            if seat is None:
+                del self._untold[key]
+                continue
+            fault = Fault(
+                kind=MISBEHAVING,
+                node=seat.node,
+                reason=f"key {public_nkey(key)}: {move.why}, score {move.score:.1f}",
+                witnesses=[ctx.node],
+                score=min(1.0, max(0.0, move.score / self.scores.config.graylist / 2)),
+                recovered=move.level is not Level.GRAYLISTED,
+            )
+            with suppress(AgentBusError):  # it is told again at the next tick
+                await ctx.publish(fault, topic=ctx.node)
+                if self._untold.get(key) is move:
+                    del self._untold[key]

@@ -1,0 +1,124 @@
+"""Encryption for a group: the group's key hides the content, and the sender's signature proves the sender. Also the
+messages that hand out group keys. An *epoch* is one version of a group's key, with the members that have it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Sequence
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from ...errors import Unauthorized
+from ...messaging._serialization import full_name
+from .._keys import KEY_BYTES, KeyPair, public_nkey, verified
+from ._codec import EpochKey, GroupEpoch, Sealed, bound, epoch_bytes, header
+from ._model import Epoch
+from ._recipient_encryption import NONCE_BYTES, decrypted, encrypted, seal, unseal
+
+M = TypeVar("M", bound=Message)
+
+SIGNED = b"agentbus sealed for a group v1\0"
+
+
+def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: str = "") -> Sealed:
+    """Encrypts a message for the members of an epoch.
+
+    Raises:
+        Unauthorized: the sender is not a member.
+    """
+    if sender.key not in epoch.members:
+        raise Unauthorized(f"{sender.public} is no member of group {epoch.group!r} in epoch {epoch.number}")
+    sealed = Sealed(
+        sender=sender.key,
+        group=epoch.group,
+        epoch=epoch.number,
+        type=full_name(message),
+        nonce=os.urandom(NONCE_BYTES),
+    )
+    sealed.body = encrypted(message, sealed, context, epoch.key)
+    sealed.signature = sender.sign(_signed(sealed, context))
+    return sealed
+
+
+def unseal_in_group(sealed: Sealed, kind: type[M], epoch: Epoch, *, context: str = "") -> M:
+    """Decrypts a member's message of that epoch. Afterwards ``sealed.sender`` is proven.
+
+    Raises:
+        Unauthorized: it is of another epoch or type, not by a member, altered, or of another context.
+        SchemaMismatch: its content can't be read as that type.
+    """
+    if (sealed.group, sealed.epoch) != (epoch.group, epoch.number) or sealed.to:
+        raise Unauthorized(f"not sealed for group {epoch.group!r} in epoch {epoch.number}")
+    if sealed.sender not in epoch.members:
+        raise Unauthorized(f"a {sealed.type} for group {epoch.group!r} by somebody who is no member of it")
+    if not verified(sealed.sender, _signed(sealed, context), sealed.signature):
+        who = public_nkey(sealed.sender)
+        raise Unauthorized(f"a sealed {sealed.type} is not signed by {who}: altered, or of another context")
+    return decrypted(sealed, kind, context, epoch.key)
+
+
+def _signed(sealed: Sealed, context: str) -> bytes:
+    parts = (header(sealed, context), sealed.nonce, sealed.body)
+    return SIGNED + hashlib.sha256(bound(parts)).digest()
+
+
+# -- epochs on their way -----------------------------------------------------------------------------------------------
+
+
+def context_of(epoch: Epoch, keeper: KeyPair, nonce: bytes = b"") -> str:
+    """The context of the keys in an announcement: the exact epoch."""
+    return _context(epoch_bytes(epoch.group, epoch.number, keeper.key, epoch.members, nonce))
+
+
+def handed(epoch: Epoch, keeper: KeyPair, to: bytes, context: str) -> Sealed:
+    """An epoch's key, encrypted for one member. It is valid only in the announcement of that context."""
+    return seal(EpochKey(key=epoch.key), to=to, sender=keeper, context=context)
+
+
+def announced(epoch: Epoch, keeper: KeyPair, keys: Sequence[Sealed], nonce: bytes = b"") -> GroupEpoch:
+    """The announcement of an epoch: its members in the clear, and its key, encrypted for each (`handed`).
+
+    Args:
+        nonce: of the request that this answers.
+    """
+    signed = epoch_bytes(epoch.group, epoch.number, keeper.key, epoch.members, nonce)
+    return GroupEpoch(
+        group=epoch.group,
+        epoch=epoch.number,
+        keeper=keeper.key,
+        members=sorted(epoch.members),
+        keys=keys,
+        signature=keeper.sign(signed),
+        nonce=nonce,
+    )
+
+
+def taken(told: GroupEpoch, keeper: bytes, pair: KeyPair, members: int) -> Epoch | None:
+    """The epoch and its key, if the announcement has one for this key pair; else None.
+
+    Args:
+        keeper: the keeper's public key.
+        members: of a group, at most.
+
+    Raises:
+        Unauthorized: it is not the keeper's, or was altered.
+    """
+    roster = frozenset(told.members)
+    if len(told.members) > members or any(len(key) != KEY_BYTES for key in roster):
+        raise Unauthorized(f"an epoch of group {told.group!r} with an invalid list of members")
+    signed = epoch_bytes(told.group, told.epoch, keeper, roster, told.nonce)
+    if told.keeper != keeper or not verified(keeper, signed, told.signature):
+        raise Unauthorized(f"an epoch of group {told.group!r} that is not by its keeper {public_nkey(keeper)}")
+    mine = next((key for key in told.keys if key.to == pair.key), None)
+    if mine is None or pair.key not in roster:
+        return None
+    key = unseal(mine, EpochKey, pair, sender=keeper, context=_context(signed)).key
+    if len(key) != KEY_BYTES:
+        raise Unauthorized(f"a key of {len(key)} bytes for group {told.group!r}")
+    return Epoch(group=told.group, number=told.epoch, members=roster, key=key)
+
+
+def _context(signed: bytes) -> str:
+    return hashlib.sha256(signed).hexdigest()

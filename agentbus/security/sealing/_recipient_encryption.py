@@ -1,0 +1,94 @@
+"""Encryption for one recipient: X25519 between two identities, then XChaCha20-Poly1305.
+
+Both Ed25519 identity keys are converted to X25519, so nobody needs a second key. The message's key is
+BLAKE2b-256(X25519(sender, recipient), sender, recipient). Only these two can compute it. So the recipient knows the
+sender, and can't prove it to others. There is no forward secrecy: a stolen key decrypts all earlier messages to it and
+by it.
+
+Reference: libsodium, `crypto_sign_ed25519_pk_to_curve25519`, `crypto_kx` (the order of what is hashed),
+`crypto_aead_xchacha20poly1305_ietf`; draft-irtf-cfrg-xchacha.
+"""
+
+from __future__ import annotations
+
+import os
+from hashlib import blake2b
+from typing import TypeVar
+
+from google.protobuf.message import DecodeError, Message
+from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt, crypto_aead_xchacha20poly1305_ietf_encrypt
+from nacl.exceptions import CryptoError
+
+from ...errors import SchemaMismatch, Unauthorized
+from ...messaging._serialization import full_name
+from .._keys import KeyPair, public_nkey
+from ._codec import Sealed, header
+
+M = TypeVar("M", bound=Message)
+
+NONCE_BYTES = 24
+_PERSON = b"agentbus seal v1"
+
+
+def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> Sealed:
+    """Encrypts a message for one recipient.
+
+    Args:
+        to: the recipient's Ed25519 public key, 32 bytes.
+        sender: the sender's key pair; the recipient will know who it was.
+        context: a text that both know, for example a job's id. The message can be decrypted only with the same text,
+            which does not travel.
+
+    Raises:
+        Unauthorized: `to` is not a valid Ed25519 key.
+    """
+    sealed = Sealed(sender=sender.key, to=to, type=full_name(message), nonce=os.urandom(NONCE_BYTES))
+    sealed.body = encrypted(message, sealed, context, _key_between(sender, to, sender.key, to))
+    return sealed
+
+
+def unseal(sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None = None, context: str = "") -> M:
+    """Decrypts a message to this key pair. Afterwards ``sealed.sender`` is proven.
+
+    Args:
+        kind: the type that it must have.
+        sender: the public key that it must be from; None: any, and the caller checks ``sealed.sender``.
+        context: the same text as for `seal`.
+
+    Raises:
+        Unauthorized: it is not for this key, of another type or sender, altered, or of another context.
+        SchemaMismatch: its content can't be read as that type.
+    """
+    if sealed.group or sealed.to != pair.key:
+        whom = f"group {sealed.group!r}" if sealed.group else "another"
+        raise Unauthorized(f"a {sealed.type} that is sealed to {whom}, not to {pair.public}")
+    if sender is not None and sealed.sender != sender:
+        raise Unauthorized(f"a {sealed.type} from another sender than {public_nkey(sender)}")
+    return decrypted(sealed, kind, context, _key_between(pair, sealed.sender, sealed.sender, pair.key))
+
+
+def encrypted(message: Message, sealed: Sealed, context: str, key: bytes) -> bytes:
+    """Encrypts the body of a `Sealed` whose other fields are set."""
+    return crypto_aead_xchacha20poly1305_ietf_encrypt(
+        message.SerializeToString(), header(sealed, context), sealed.nonce, key
+    )
+
+
+def decrypted(sealed: Sealed, kind: type[M], context: str, key: bytes) -> M:
+    """Decrypts the message in the body. Raises `Unauthorized`, `SchemaMismatch`."""
+    if sealed.type != full_name(kind):
+        raise Unauthorized(f"a sealed {sealed.type}, not a {full_name(kind)}")
+    try:
+        payload = crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.body, header(sealed, context), sealed.nonce, key)
+    except (CryptoError, ValueError, TypeError):
+        raise Unauthorized(
+            f"a sealed {sealed.type} can't be opened: it was altered, or is of another sender or context"
+        ) from None
+    try:
+        return kind.FromString(payload)
+    except DecodeError as error:
+        raise SchemaMismatch(f"the content is no {sealed.type}: {error}") from None
+
+
+def _key_between(mine: KeyPair, other: bytes, sender: bytes, to: bytes) -> bytes:
+    return blake2b(mine.shared_with(other) + sender + to, digest_size=32, person=_PERSON).digest()

@@ -1,0 +1,254 @@
+"""The agents `GroupKeeper`, one for each group, and `GroupMember`, one on each node that takes part."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import ClassVar, TypeVar
+
+from google.protobuf.message import Message
+
+from ..._subjects import check_name
+from ...agents._agent import Agent
+from ...agents._context import Context
+from ...agents._decorators import every, on, on_start
+from ...agents._supervision import Supervision
+from ...errors import ConfigurationError, DeadlineExceeded, NotConnected, Unauthorized
+from .._keys import KEY_BYTES, KeyPair, key_of, public_nkey
+from ._codec import GroupEpoch, GroupKeyRequest, Sealed
+from ._config import GroupConfig
+from ._content_keys import sealed_key, unsealed_key
+from ._group_encryption import announced, context_of, handed, seal_for_group, taken, unseal_in_group
+from ._machine import GroupKeys, KeyRing
+from ._model import Asked, Effect, Epoch, Hand, Learned, LeftOut, Members, Refusal, Tick
+
+M = TypeVar("M", bound=Message)
+NONCE_BYTES = 16
+AT_ONCE = 16
+"""Keys that are encrypted in one turn of the event loop."""
+RESUME = Supervision(on_failure="resume")
+
+
+class GroupKeeper(Agent):
+    """Keeps a group's key, and changes it whenever somebody joins or leaves.
+
+    Args:
+        group: its name.
+        pair: the keeper's key pair; members accept only keys that it has signed.
+        members: the first members, as public NKEYs.
+        config: the settings.
+
+    Raises:
+        ConfigurationError: a name or a key that is none, or too many members.
+    """
+
+    version = "1.0.0"
+    supervision: ClassVar[Supervision] = RESUME
+
+    def __init__(
+        self, group: str, pair: KeyPair, members: Collection[str] = (), *, config: GroupConfig | None = None
+    ) -> None:
+        self.group = check_name(group, "group")
+        self.config = config or GroupConfig()
+        self._pair = pair
+        self._wanted = self._checked(members)
+        self._keys: GroupKeys | None = None
+        self._ctx: Context | None = None
+        self._told_s = 0.0
+
+    async def set_members(self, members: Collection[str]) -> None:
+        """Sets the group's members, as public NKEYs. Any change makes a new key.
+
+        Raises:
+            ConfigurationError: a key that is none, or too many members. Nothing has changed.
+            NotConnected: the new key could not be sent; members that ask get it.
+        """
+        self._wanted = self._checked(members)
+        if self._keys is not None and self._ctx is not None:
+            await self._hand(self._keys.handle(Members(self._wanted), self._ctx.now()), self._ctx)
+
+    @property
+    def epoch(self) -> int | None:
+        """The number of the current epoch; None before the agent has started."""
+        return self._keys.epoch.number if self._keys is not None and self._keys.epoch is not None else None
+
+    @on_start
+    async def begin(self, ctx: Context) -> None:
+        """Makes a new key at each start."""
+        self._ctx = ctx
+        first = int(ctx.clock() * 1e6)
+        self._keys = GroupKeys(self.group, first=first, new_key=lambda: os.urandom(KEY_BYTES), config=self.config)
+        with suppress(NotConnected):  # members ask
+            await self._hand(self._keys.handle(Members(self._wanted), ctx.now()), ctx)
+
+    @every(0.5)
+    async def tell(self, ctx: Context) -> None:
+        """Announces the current epoch, for members that were away when it began."""
+        if self._keys is None or self._keys.epoch is None or ctx.now() - self._told_s < self.config.tell_s:
+            return
+        with suppress(NotConnected):
+            await self._hand([Hand(self._keys.epoch, frozenset())], ctx)
+
+    @on(GroupKeyRequest, mailbox=1024, overflow="drop_oldest")
+    async def be_asked(self, request: GroupKeyRequest, ctx: Context) -> None:
+        """Answers a request for the key: members get the key, others the list of members."""
+        if self._keys is None or request.group != self.group:
+            return
+        effects = self._keys.handle(Asked(request.member), ctx.now())
+        if isinstance(effects[0], Refusal) and self._keys.epoch is not None:
+            effects = [Hand(self._keys.epoch, frozenset())]
+        await self._hand(effects, ctx, request.nonce)
+
+    def _checked(self, members: Collection[str]) -> frozenset[bytes]:
+        if isinstance(members, str):
+            raise ConfigurationError("members: give a list of public NKEYs, not one text")
+        keys = frozenset(key_of(member) for member in members)
+        if len(keys) > self.config.members:
+            allowed = f"{self.config.members} are allowed: GroupConfig(members=...)"
+            raise ConfigurationError(f"group {self.group!r}: {len(keys)} members, {allowed}")
+        return keys
+
+    async def _hand(self, effects: Sequence[Effect], ctx: Context, nonce: bytes = b"") -> None:
+        for effect in effects:
+            if isinstance(effect, Hand):
+                context, keys = context_of(effect.epoch, self._pair, nonce), list[Sealed]()
+                for member in sorted(effect.to):
+                    keys.append(handed(effect.epoch, self._pair, member, context))
+                    if not len(keys) % AT_ONCE:
+                        await asyncio.sleep(0)  # others have their turn
+                told = announced(effect.epoch, self._pair, keys, nonce)
+                await (self._ctx or ctx).publish(told, topic=self.group)
+                if not nonce:
+                    self._told_s = ctx.now()
+
+
+class GroupMember(Agent):
+    """Holds a group's key while the keeper counts it as a member, and encrypts and decrypts with it.
+
+    Args:
+        group: its name.
+        pair: the member's key pair.
+        keeper: the public NKEY of the group's keeper.
+        config: the settings; all of a group should have the same.
+    """
+
+    version = "1.0.0"
+    supervision: ClassVar[Supervision] = RESUME
+
+    def __init__(self, group: str, pair: KeyPair, keeper: str, *, config: GroupConfig | None = None) -> None:
+        self.group = check_name(group, "group")
+        self.config = config or GroupConfig()
+        self._pair = pair
+        self._keeper = key_of(keeper)
+        self._ring = KeyRing(group, self.config)
+        self._ctx: Context | None = None
+        self._asked_s = float("-inf")
+        self._nonce = os.urandom(NONCE_BYTES)
+        self._wanting = False
+        self._news = asyncio.Event()
+
+    # -- what this node's other agents call ------------------------------------------------------------------------
+
+    def seal(self, message: Message, *, context: str = "") -> Sealed:
+        """Encrypts a message for the group's current members.
+
+        Raises:
+            Unauthorized: no key: not a member, or not told yet (`ready`).
+        """
+        return seal_for_group(message, epoch=self._current(), sender=self._pair, context=context)
+
+    def _current(self) -> Epoch:
+        epoch = self._ring.current
+        if epoch is None:
+            why = "left out of it" if self._ring.out else "not told its key yet: await ready()"
+            raise Unauthorized(f"{self._pair.public} can't seal for group {self.group!r}: {why}")
+        return epoch
+
+    def unseal(self, sealed: Sealed, kind: type[M], *, context: str = "") -> M:
+        """Decrypts a member's message. Afterwards ``sealed.sender`` is proven.
+
+        Raises:
+            Unauthorized: it is not of this group, of an epoch that is over or not known, not by a member, of another
+                type or context, or altered. If its epoch is newer than the known one, the key is requested: try again
+                later.
+            SchemaMismatch: its sender has sealed bytes that are none of the type.
+        """
+        if sealed.group != self.group:
+            raise Unauthorized(f"a {sealed.type} that is not sealed for group {self.group!r}")
+        epoch = self._ring.get(sealed.epoch, self._now())
+        if epoch is None:
+            current = self._ring.current
+            self._wanting = current is None or sealed.epoch > current.number
+            if self._ring.out:
+                raise Unauthorized(f"a {sealed.type} for group {self.group!r}: this node is a member no more")
+            when = "not known yet" if self._wanting else "over"
+            raise Unauthorized(f"a {sealed.type} for group {self.group!r}: its epoch {sealed.epoch} is {when}")
+        return unseal_in_group(sealed, kind, epoch, context=context)
+
+    def seal_content_key(self, key: bytes) -> bytes:
+        """Encrypts a key of content for the group's current members; ``content.put(..., group=)`` calls it. Raises as
+        `seal`."""
+        return sealed_key(key, epoch=self._current(), sender=self._pair)
+
+    def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
+        """Decrypts a key of content; None if this was no member of the group then. Raises `Unauthorized`: it was
+        altered."""
+        return unsealed_key(sealed, group=group, pair=self._pair)
+
+    async def ready(self, *, timeout_s: float = 5.0) -> int:
+        """Waits for the group's key; returns the number of its epoch. Raises `DeadlineExceeded`."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self._ring.current is None:
+                    self._news.clear()
+                    await self._news.wait()
+                return self._ring.current.number
+        except TimeoutError:
+            text = f"{self._pair.public} was given no key of group {self.group!r} within {timeout_s:g} s"
+            raise DeadlineExceeded(text) from None
+
+    # -- behaviors -------------------------------------------------------------------------------------------------
+
+    @on_start
+    async def begin(self, ctx: Context) -> None:
+        """From now on the keeper is heard."""
+        self._ctx = ctx
+        self._wanting = True
+
+    @every(0.1, immediately=True)
+    async def look(self, ctx: Context) -> None:
+        """Asks for a missing key, and forgets old ones."""
+        self._ring.handle(Tick(), ctx.now())
+        if self._wanting and ctx.now() - self._asked_s >= self.config.ask_s:
+            self._asked_s = ctx.now()
+            request = GroupKeyRequest(group=self.group, member=self._pair.key, nonce=self._nonce)
+            with suppress(NotConnected):  # the next time
+                await ctx.publish(request, topic=self.group)
+
+    @on(GroupEpoch, mailbox=64, overflow="drop_oldest")
+    async def hear(self, told: GroupEpoch, ctx: Context) -> None:
+        """Takes a key from the keeper. Raises `Unauthorized` if the keeper has not signed it."""
+        if told.group != self.group:
+            return
+        epoch = taken(told, self._keeper, self._pair, self.config.members)
+        if not self._ring.begun and told.nonce != self._nonce:
+            self._wanting = True  # it may be told again, from long ago: the first word has to be an answer
+        elif epoch is not None:
+            for refusal in self._ring.handle(Learned(epoch), ctx.now()):
+                ctx.log.warning("a group's key was refused", group=self.group, why=refusal.text)
+            self._wanting = False
+            self._news.set()
+        elif self._pair.key not in told.members:
+            self._ring.handle(LeftOut(told.epoch), ctx.now())
+            self._wanting = self._ring.current is None and not self._ring.out
+        elif self._ring.current is None or told.epoch > self._ring.current.number:
+            self._wanting = True  # handed to another; this one was missed
+
+    def _now(self) -> float:
+        if self._ctx is None:
+            raise Unauthorized(
+                f"{public_nkey(self._pair.key)}: the agent that knows group {self.group!r} has not started"
+            )
+        return self._ctx.now()
