@@ -11,12 +11,12 @@ other workers check.
 
 from __future__ import annotations
 
-from .collecting import Outcome, ShardOutcome, collect
-from .config import ShardConfig, local
-from .journal import Journal
-from .log import ShardLog, fold
-from .model import Attest, Claim, Finding, Progress, Segment, ShardJob
-from .service import Accuse, ShardWorker
+from ._config import ShardConfig, local
+from ._job_streams import Journal
+from ._model import Attest, Claim, Finding, Progress, Segment, ShardJob
+from ._result_log import ShardLog, fold
+from ._results import Outcome, ShardOutcome, collect
+from ._service import Accuse, ShardWorker
 
 __all__ = [
     "Accuse",

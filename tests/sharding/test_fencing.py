@@ -11,7 +11,7 @@ from agentbus import Node
 from agentbus.errors import AgentStopped, ConfigurationError, Conflict
 from agentbus.peers import PeerId
 from agentbus.sharding import Claim, Journal, Segment, ShardJob, collect
-from agentbus.sharding.model import digest_of
+from agentbus.sharding._model import digest_of
 from agentbus.storage import Bucket
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from tests.nats_server import NatsServer

@@ -11,9 +11,9 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from agentbus.peers import PeerId
 from agentbus.sharding import Attest, Claim, Segment, fold
-from agentbus.sharding.codec import decode_attest, decode_entry, encode
-from agentbus.sharding.log import ShardLog
-from agentbus.sharding.model import Entry, digest_of
+from agentbus.sharding._codec import decode_attest, decode_entry, encode
+from agentbus.sharding._model import Entry, digest_of
+from agentbus.sharding._result_log import ShardLog
 
 
 def claim(name: str, token: int, rewind_to: int = 0) -> Claim:

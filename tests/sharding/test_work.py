@@ -8,7 +8,7 @@ from agentbus import Agent, Context, Node, PeerId, every
 from agentbus.membership import Membership
 from agentbus.membership import local as fast
 from agentbus.sharding import Journal, Outcome
-from agentbus.sharding.codec import ShardReport
+from agentbus.sharding._codec import ShardReport
 from agentbus.testing import Simulation
 from agentbus.transports.memory.broker import MemoryBroker
 from agentbus.transports.memory.transport import MemoryTransport

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from agentbus.sharding.log import ShardLog
-from agentbus.sharding.model import Attest, Claim, Entry, Segment
+from agentbus.sharding._model import Attest, Claim, Entry, Segment
+from agentbus.sharding._result_log import ShardLog
 
 from ._expected_result import PlainLoop
 from ._timeline import What

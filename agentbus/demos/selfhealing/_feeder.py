@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from agentbus import AgentBusError
-from agentbus.sharding.journal import Journal
+from agentbus.sharding._job_streams import Journal
 
 from ._expected_result import Batch, PlainLoop
 from ._plan import Plan

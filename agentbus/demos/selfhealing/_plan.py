@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from agentbus.sharding.model import ShardJob
+from agentbus.sharding._model import ShardJob
 
 from ._options import FAULTS
 from ._scoring import Floats

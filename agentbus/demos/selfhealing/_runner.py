@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from agentbus.sharding.journal import Journal
+from agentbus.sharding._job_streams import Journal
 
 from ._agent_states import State
 from ._brokers import ground

@@ -22,8 +22,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from ..peers import PeerId
-from .config import ShardConfig
-from .model import ShardJob
+from ._config import ShardConfig
+from ._model import ShardJob
 
 MAX_FLAPS = 5
 """Departures that double the time to settle: 2 ** 5 = 32 times."""

@@ -19,10 +19,10 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
 from ..peers import PeerId, StandingView
-from .codec import ShardReport, ShardStatus, ShardStatusRequest, from_report, to_status
-from .config import ShardConfig
-from .desk import Desk
-from .model import Finding, Progress, ShardJob, parse_evidence
+from ._codec import ShardReport, ShardStatus, ShardStatusRequest, from_report, to_status
+from ._config import ShardConfig
+from ._model import Finding, Progress, ShardJob, parse_evidence
+from ._scheduler import Desk
 
 TICK_S = 0.05
 """Seconds between two looks at what there is to do."""

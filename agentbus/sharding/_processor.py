@@ -22,11 +22,11 @@ from structlog.typing import FilteringBoundLogger
 from .._validation import check_bytes
 from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ..peers import PeerId
-from .config import ShardConfig
-from .journal import Journal
-from .log import ShardLog
-from .model import Claim, Segment, digest_of
-from .work import Work
+from ._config import ShardConfig
+from ._job_streams import Journal
+from ._model import Claim, Segment, digest_of
+from ._result_log import ShardLog
+from ._work_protocol import Work
 
 S = TypeVar("S")
 

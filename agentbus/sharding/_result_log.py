@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from ..peers import PeerId
-from .model import Attest, Claim, Entry, Segment
+from ._model import Attest, Claim, Entry, Segment
 
 
 @dataclass(slots=True, kw_only=True)

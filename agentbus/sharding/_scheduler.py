@@ -16,17 +16,17 @@ from ..peers import PeerId, StandingView
 from ..storage import Bucket
 from ..storage.leases import Holder, Leases
 from ..transports.transport import Consumption
-from .checks import Key
-from .codec import to_report
-from .config import ShardConfig
-from .holding import Fenced, Holding
-from .inspector import Accusation, Inspector
-from .journal import Journal
-from .knowledge import Fleet
-from .log import ShardLog
-from .machine import Candidate, Drop, Look, Ownership, Take
-from .model import Attest, Entry, Finding, Progress, Report, ShardJob
-from .work import Work
+from ._codec import to_report
+from ._config import ShardConfig
+from ._job_streams import Journal
+from ._machine import Candidate, Drop, Look, Ownership, Take
+from ._model import Attest, Entry, Finding, Progress, Report, ShardJob
+from ._processor import Fenced, Holding
+from ._result_log import ShardLog
+from ._spot_check_selection import Key
+from ._spot_checker import Accusation, Inspector
+from ._work_protocol import Work
+from ._worker_view import Fleet
 
 S = TypeVar("S")
 

@@ -10,13 +10,13 @@ from typing import Generic, TypeVar
 from ..agents._context import Context
 from ..errors import AgentBusError
 from ..peers import PeerId
-from .checks import Checks, Key
-from .config import ShardConfig
-from .journal import Journal
-from .knowledge import Fleet
-from .log import Link, ShardLog
-from .model import Attest, Finding, Segment, evidence_of
-from .work import Recomputation, Work
+from ._config import ShardConfig
+from ._job_streams import Journal
+from ._model import Attest, Finding, Segment, evidence_of
+from ._result_log import Link, ShardLog
+from ._spot_check_selection import Checks, Key
+from ._work_protocol import Recomputation, Work
+from ._worker_view import Fleet
 
 S = TypeVar("S")
 

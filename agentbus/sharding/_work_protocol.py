@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Generic, Protocol, TypeVar
 
-from .journal import Journal
-from .model import Finding, Segment, digest_of
+from ._job_streams import Journal
+from ._model import Finding, Segment, digest_of
 
 S = TypeVar("S")
 

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ..peers import PeerId
-from .config import ShardConfig
-from .model import Finding
+from ._config import ShardConfig
+from ._model import Finding
 
 Key = tuple[int, int]
 """Shard, and number of a segment in its log."""

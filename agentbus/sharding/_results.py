@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from .._validation import count
 from ..transports.transport import Transport
-from .journal import Journal
-from .log import ShardLog, Trust, everybody
-from .model import Segment, ShardJob
+from ._job_streams import Journal
+from ._model import Segment, ShardJob
+from ._result_log import ShardLog, Trust, everybody
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,8 +15,8 @@ from .._validation import check_bytes, count
 from ..errors import ConfigurationError
 from ..transports.stream_values import FOREVER
 from ..transports.transport import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
-from .codec import decode_attest, decode_entry, encode
-from .model import Attest, Claim, Entry, Segment, ShardJob
+from ._codec import decode_attest, decode_entry, encode
+from ._model import Attest, Claim, Entry, Segment, ShardJob
 
 Reader = Callable[[int, int, Entry | None], None]
 """Called with the shard, the message's number in the log, and the message; None if it can't be read."""

@@ -7,7 +7,7 @@ from google.protobuf.message import DecodeError
 from ..peers import PeerId
 from ..wire.v1 import sharding_pb2 as wire
 from ..wire.v1.sharding_pb2 import ShardReport, ShardStatus, ShardStatusRequest
-from .model import Attest, Claim, Entry, Progress, Report, Segment
+from ._model import Attest, Claim, Entry, Progress, Report, Segment
 
 __all__ = [
     "ShardReport",
