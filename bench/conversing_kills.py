@@ -19,8 +19,8 @@ from typing import Any
 from agentbus import Node
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.storage.turns.journal import key_of
-from agentbus.storage.turns.shelf import Shelf
+from agentbus.storage.turns._journal_store import Shelf
+from agentbus.storage.turns._journal_writer import key_of
 
 from .broker import nats_server
 from .processes import Child, child

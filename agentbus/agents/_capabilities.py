@@ -12,8 +12,8 @@ def conversations() -> Any:
 
 
 def turns() -> Any:
-    """Durable turns: `agentbus.storage.turns.asking`."""
-    return import_module("agentbus.storage.turns.asking")
+    """Durable turns: `agentbus.storage.turns._client`."""
+    return import_module("agentbus.storage.turns._client")
 
 
 def locks() -> Any:

@@ -10,8 +10,8 @@ from typing import Any
 from ..agents._context import Context
 from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
 from ..storage.turns import step_in_pieces
-from ..storage.turns.context import TurnContext
-from ..storage.turns.shelf import Shelf
+from ..storage.turns._context import TurnContext
+from ..storage.turns._journal_store import Shelf
 from ._chat_values import Call, Extra, Heard, Offer, Progress, Provider, Said, Usage
 from ._remote_errors import KINDS, own_errors
 from ._repair import withholding

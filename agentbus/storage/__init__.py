@@ -8,11 +8,11 @@
 
 from __future__ import annotations
 
-from .bucket import Bucket
+from ._bucket import Bucket
+from ._model import Delete, Entry, Put
+from ._store_protocol import Store
+from ._watch import Watch
 from .checkpoints import Checkpoint, Checkpointed, CheckpointedAgent, Checkpoints
-from .model import Delete, Entry, Put
-from .store import Store
-from .watch import Watch
 
 __all__ = [
     "Bucket",

@@ -9,10 +9,10 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import AgentBusError
-from agentbus.storage.turns.machine import Ended, Taken
-from agentbus.storage.turns.machine import Part as Spoken
-from agentbus.storage.turns.model import SILENT_S
-from agentbus.storage.turns.shelf import Shelf
+from agentbus.storage.turns._journal_store import Shelf
+from agentbus.storage.turns._machine import Ended, Taken
+from agentbus.storage.turns._machine import Part as Spoken
+from agentbus.storage.turns._model import SILENT_S
 from agentbus.testing import Simulation
 
 from .world import Ask, Books, Caller, Clerk, Part, Poet, whole

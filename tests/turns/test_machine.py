@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.storage.turns.codec import HEAD, decode, encode
-from agentbus.storage.turns.machine import Begun, Course, Done, Ended, Entry, Part, Step, Taken
+from agentbus.storage.turns._codec import HEAD, decode, encode
+from agentbus.storage.turns._machine import Begun, Course, Done, Ended, Entry, Part, Step, Taken
 
 Act = tuple[str, str]
 """What a handler does: ``part`` and its text, ``step`` and its name, or ``pieces`` and the name of such a step."""

@@ -26,8 +26,8 @@ from ...content._settings import content_folder
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus
-from ...storage.store import Store
-from ...storage.turns.context import TurnContext
+from ...storage._store_protocol import Store
+from ...storage.turns._context import TurnContext
 from .._chat_values import Image, Said
 from .._codec import Attachment
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...agents._context import Context
-from ...storage.leases.judging import NodeJudge
+from ...storage.leases._liveness import NodeJudge
 
 LOOKS = 12
 """Looks at which nobody may listen on a node that is there: it may have lost its link."""

@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from ...agents._context import Context
 from ...errors import AgentBusError
-from ...storage.turns.context import TurnContext
+from ...storage.turns._context import TurnContext
 from .._chat_values import Said
 from ._attachments import Attachments
 from ._codec import decode, encode

@@ -14,7 +14,7 @@ from ...agents._context import Context
 from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ...messaging._serialization import full_name
-from ...storage.turns.context import TurnContext
+from ...storage.turns._context import TurnContext
 from ._codec import ToolApproval
 from ._results import whole_text_of
 from ._waiting import report_to, waiting

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 from ...errors import NotConnected, StorageFailed
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, LeaseConfig, Leases
-from ...storage.leases.codec import decode
+from ...storage.leases._codec import decode
 from ._liveness import Judge
 from ._run_store import RETRY_S
 

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from .agent import Checkpointed, CheckpointedAgent
-from .checkpoints import Checkpoint, Checkpoints
+from ._checkpoint_store import Checkpoint, Checkpoints
+from ._checkpointed_agent import Checkpointed, CheckpointedAgent
 
 __all__ = ["Checkpoint", "Checkpointed", "CheckpointedAgent", "Checkpoints"]

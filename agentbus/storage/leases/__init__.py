@@ -7,9 +7,9 @@
 
 from __future__ import annotations
 
-from .config import LeaseConfig
-from .machine import LeaseMachine
-from .model import Holder, LeaseRecord
-from .service import Judge, Lease, Leases, LeaseStore
+from ._config import LeaseConfig
+from ._machine import LeaseMachine
+from ._model import Holder, LeaseRecord
+from ._service import Judge, Lease, Leases, LeaseStore
 
 __all__ = ["Holder", "Judge", "Lease", "LeaseConfig", "LeaseMachine", "LeaseRecord", "LeaseStore", "Leases"]

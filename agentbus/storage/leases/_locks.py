@@ -22,14 +22,14 @@ from uuid import UUID
 
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...transports.stream_values import default
-from ..bucket import Bucket
-from .config import LeaseConfig
-from .model import Holder
-from .service import Lease, Leases
+from .._bucket import Bucket
+from ._config import LeaseConfig
+from ._model import Holder
+from ._service import Lease, Leases
 
 if TYPE_CHECKING:
     from ...messaging._bus import Bus
-    from ..model import Entry
+    from .._model import Entry
 
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys below their own name."""

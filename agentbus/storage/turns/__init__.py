@@ -14,7 +14,7 @@ again.
 
 from __future__ import annotations
 
-from .context import lasting_id, step_in_pieces, sub_turn
-from .model import TurnInterrupted, TurnLost, TurnNotFound
+from ._context import lasting_id, step_in_pieces, sub_turn
+from ._model import TurnInterrupted, TurnLost, TurnNotFound
 
 __all__ = ["TurnInterrupted", "TurnLost", "TurnNotFound", "lasting_id", "step_in_pieces", "sub_turn"]

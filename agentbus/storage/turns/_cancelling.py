@@ -7,10 +7,10 @@ from functools import partial
 from ...agents._cross_thread_calls import in_loop
 from ...agents._requests import Speaker
 from ...messaging._port import Port
-from .codec import CancelTurn, TurnCancelled
-from .journal import key_of
-from .model import missing
-from .shelf import Shelf
+from ._codec import CancelTurn, TurnCancelled
+from ._journal_store import Shelf
+from ._journal_writer import key_of
+from ._model import missing
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:

@@ -18,11 +18,11 @@ from ...messaging._port import Port
 from ...messaging._request_call import Call, Responder
 from ...messaging._serialization import Pace
 from ...messaging._stream_reader import Flow, PartsCall
-from .codec import JoinTurn, TurnJoined
-from .following import Parts
-from .machine import Ended, Part
-from .model import TurnInterrupted
-from .shelf import TIMEOUT_S, Shelf
+from ._codec import JoinTurn, TurnJoined
+from ._journal_reader import Parts
+from ._journal_store import TIMEOUT_S, Shelf
+from ._machine import Ended, Part
+from ._model import TurnInterrupted
 
 CONTINUE_S = 60.0
 """Seconds that a caller waits for another process to continue its turn."""

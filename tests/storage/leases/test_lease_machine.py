@@ -9,8 +9,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from agentbus.errors import ConfigurationError
 from agentbus.storage.leases import Holder, LeaseConfig, LeaseRecord
-from agentbus.storage.leases.codec import decode, encode
-from agentbus.storage.leases.model import Found, Leave, Nudge, Tick, Want
+from agentbus.storage.leases._codec import decode, encode
+from agentbus.storage.leases._model import Found, Leave, Nudge, Tick, Want
 
 from .world import CONFIG, Observer, Store, together
 

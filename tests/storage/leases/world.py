@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from agentbus.storage.leases import Holder, LeaseConfig, LeaseMachine, LeaseRecord
-from agentbus.storage.leases.model import (
+from agentbus.storage.leases._model import (
     Acquired,
     Done,
     Effect,

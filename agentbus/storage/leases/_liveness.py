@@ -8,7 +8,7 @@ from ...errors import AgentBusError
 from ...messaging._port import Port
 from ...messaging._serialization import Pace
 from ...peers import PeerView
-from .model import Holder
+from ._model import Holder
 
 
 class NodeJudge:

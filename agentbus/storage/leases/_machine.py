@@ -19,8 +19,8 @@ Kubernetes' leader election.
 
 from __future__ import annotations
 
-from .config import LeaseConfig
-from .model import (
+from ._config import LeaseConfig
+from ._model import (
     Acquired,
     Done,
     Effect,

@@ -19,8 +19,8 @@ from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
 from ..transports.stored import MARKER
 from ..transports.stream_values import FOREVER, ONE, default
 from ..transports.transport import Restricted, StoredMessage, StreamLimits, StreamSpec, Transport, Write
-from .model import Delete, Entry, Put
-from .watch import Watch
+from ._model import Delete, Entry, Put
+from ._watch import Watch
 
 OPERATION = "KV-Operation"
 _DELETED = ("DEL", "PURGE")

@@ -14,13 +14,13 @@ from ...agents._streamed_replies import Answer
 from ...errors import Closed, ConfigurationError, SchemaMismatch
 from ...messaging._port import Port
 from ...messaging._serialization import full_name
-from ..bucket import Bucket
-from ..model import Entry as Value
-from .codec import decode
-from .journal import key_of
-from .machine import Ended, Entry, Part
-from .model import SILENT_S, missing
-from .shelf import Shelf
+from .._bucket import Bucket
+from .._model import Entry as Value
+from ._codec import decode
+from ._journal_store import Shelf
+from ._journal_writer import key_of
+from ._machine import Ended, Entry, Part
+from ._model import SILENT_S, missing
 
 R = TypeVar("R", bound=Message)
 

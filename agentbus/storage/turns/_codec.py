@@ -12,7 +12,7 @@ from ...errors import AgentBusError, CheckpointInvalid, revive
 from ...messaging._serialization import full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
 from ...wire.v1.turns_pb2 import CancelTurn, JoinTurn, StepOutcome, TurnAsked, TurnCancelled, TurnJoined, TurnRecord
-from .machine import Begun, Done, Ended, Entry, Part, Step, SubTurn, Taken
+from ._machine import Begun, Done, Ended, Entry, Part, Step, SubTurn, Taken
 
 __all__ = [
     "HEAD",

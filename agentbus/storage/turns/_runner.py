@@ -14,12 +14,12 @@ from ...runtime._behavior_worker import failure_of
 from ...runtime._durable_worker import Superseded
 from ...runtime._generators import drive
 from ._cancelling import cancel
-from .codec import TurnAsked
-from .context import TurnContext
-from .journal import Journal
-from .machine import Course, Ended, Part, Taken
-from .model import TurnLost, TurnNotFound, died
-from .shelf import Shelf
+from ._codec import TurnAsked
+from ._context import TurnContext
+from ._journal_store import Shelf
+from ._journal_writer import Journal
+from ._machine import Course, Ended, Part, Taken
+from ._model import TurnLost, TurnNotFound, died
 
 ARRIVAL_S = 1.0
 """Seconds within which a request that was sent has become a turn."""

@@ -18,11 +18,11 @@ from ...agents._registration import Answer, Rpc, add
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...messaging._notes import send_note
 from ...messaging._serialization import Signs, full_name
-from .codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
-from .following import BEGUN_S, Parts
-from .model import SILENT_S
-from .running import run
-from .shelf import BUCKET, Shelf
+from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
+from ._journal_reader import BEGUN_S, Parts
+from ._journal_store import BUCKET, Shelf
+from ._model import SILENT_S
+from ._runner import run
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

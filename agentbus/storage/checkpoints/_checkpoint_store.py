@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from ..._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed
 from ...transports.transport import MAX_BATCH
-from ..model import Delete, Put
-from ..store import Store
-from .codec import Head, joined, read_head, split
+from .._model import Delete, Put
+from .._store_protocol import Store
+from ._codec import Head, joined, read_head, split
 
 Upgrade = Callable[[bytes, int], bytes | None]
 CLAIMS = 5

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from .model import Delete, Entry, Put
+from ._model import Delete, Entry, Put
 
 
 class Store(Protocol):

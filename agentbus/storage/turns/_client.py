@@ -12,8 +12,8 @@ from ...agents._streamed_replies import Answer
 from ...errors import SubjectError
 from ...messaging._port import Port
 from . import _cancelling
-from .declaring import DurableRpc
-from .following import Followed
+from ._durable_rpc import DurableRpc
+from ._journal_reader import Followed
 
 __all__ = ["DurableRpc", "cancel", "follow"]
 

@@ -10,9 +10,9 @@ from typing import Any, TypeVar, cast
 
 from ...agents._context import Context
 from ...errors import AgentBusError, PayloadTooLarge
-from .codec import TurnAsked, decode_outcome, encode_outcome
-from .journal import Journal
-from .machine import Begun, Course, Done, Step, SubTurn
+from ._codec import TurnAsked, decode_outcome, encode_outcome
+from ._journal_writer import Journal
+from ._machine import Begun, Course, Done, Step, SubTurn
 
 T = TypeVar("T")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 
 from ...wire.v1 import leases_pb2 as wire
-from .model import Holder, LeaseRecord
+from ._model import Holder, LeaseRecord
 
 
 def encode(record: LeaseRecord) -> bytes:

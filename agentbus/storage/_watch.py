@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Self
 
 from ..transports.transport import Consumption, StoredMessage, Transport
-from .model import Entry
+from ._model import Entry
 
 MOST = 4096
 """Changes that wait to be read."""

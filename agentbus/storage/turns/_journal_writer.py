@@ -13,11 +13,11 @@ from contextlib import suppress
 from hashlib import sha256
 
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, PayloadTooLarge, StorageFailed, StorageFull
-from ..model import Delete
-from ..store import Store
-from .codec import HEAD, decode, encode
-from .machine import Course, Ended, Entry, Taken
-from .model import TurnLost, cancelled, missing
+from .._model import Delete
+from .._store_protocol import Store
+from ._codec import HEAD, decode, encode
+from ._machine import Course, Ended, Entry, Taken
+from ._model import TurnLost, cancelled, missing
 
 KEEP_S = 7 * 86400
 """Seconds after which the store drops a value: the longest time that a turn may take."""

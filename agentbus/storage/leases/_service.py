@@ -13,10 +13,10 @@ from typing import Protocol, Self
 
 from ..._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
-from .codec import decode, encode
-from .config import LeaseConfig
-from .machine import LeaseMachine
-from .model import (
+from ._codec import decode, encode
+from ._config import LeaseConfig
+from ._machine import LeaseMachine
+from ._model import (
     Acquired,
     Done,
     Effect,

@@ -9,8 +9,8 @@ from contextlib import suppress
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...transports.stream_values import default
-from ..bucket import Bucket
-from .journal import Journal, key_of
+from .._bucket import Bucket
+from ._journal_writer import Journal, key_of
 
 BUCKET = "checkpoints"
 """The bucket, in which agents may write the keys below their own name."""

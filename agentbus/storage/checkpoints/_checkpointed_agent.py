@@ -16,8 +16,8 @@ from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...transports.stream_values import ONE, default
-from ..bucket import Bucket
-from .checkpoints import Checkpoints
+from .._bucket import Bucket
+from ._checkpoint_store import Checkpoints
 
 TICK_S = 1.0
 """Seconds between two checks whether a save is due."""
