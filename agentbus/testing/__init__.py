@@ -15,10 +15,9 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .cluster import Cluster
-    from .conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
-    from .event_log import Event, EventLog
-    from .failures import (
+    from ._cluster import Cluster
+    from ._conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
+    from ._errors import (
         BackgroundFailed,
         NotSimulated,
         SimulationDeadlock,
@@ -27,10 +26,11 @@ if TYPE_CHECKING:
         SimulationTimeout,
         TasksLeft,
     )
-    from .members import NodeOptions
-    from .realm_cluster import RealmCluster
-    from .simulation import Simulation
-    from .virtual_time import VirtualTimeLoop
+    from ._event_log import Event, EventLog
+    from ._realm_cluster import RealmCluster
+    from ._simulated_nodes import NodeOptions
+    from ._simulation import Simulation
+    from ._virtual_time import VirtualTimeLoop
 
 __all__ = [
     "BackgroundFailed",

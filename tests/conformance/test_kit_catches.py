@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from agentbus.errors import AgentBusError, PayloadTooLarge, StorageFailed, SubjectError
-from agentbus.testing.conformance import CHECKS, OUTAGE_CHECKS, Check
+from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
 from agentbus.transports.memory.link import header_bytes
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import ConsumerSpec, Headers, Job, Receiver, Stored, StoredMessage, StreamSpec, Write

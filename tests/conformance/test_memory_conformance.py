@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from agentbus.testing.conformance import CHECKS, OUTAGE_CHECKS, Check, check_transport
+from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check, check_transport
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import TransportFactory
 from tests.virtual_loop import run_virtually

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from agentbus.testing.conformance import CHECKS, OUTAGE_CHECKS, Check
+from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
 from agentbus.transports.nats.transport import NatsTransport
 from agentbus.transports.transport import Transport
 from tests.nats_server import NatsServer

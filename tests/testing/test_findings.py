@@ -76,7 +76,7 @@ def test_the_limit_names_what_waits_though_others_tick() -> None:
 
 
 def test_time_that_stands_still_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.testing.virtual_time.MAX_TURNS", 10_000)
+    monkeypatch.setattr("agentbus.testing._virtual_time.MAX_TURNS", 10_000)
 
     async def spins(sim: Simulation) -> None:
         for _ in itertools.count():

@@ -16,7 +16,7 @@ from agentbus.security.realm._folder import ENROLLER, RealmFolder, create
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
-from agentbus.testing.cluster import free_ports
+from agentbus.testing._cluster import free_ports
 from agentbus.transports.nats.transport import NatsTransport
 
 

@@ -201,7 +201,7 @@ def test_waiting_is_not_real() -> None:
 
 
 def test_garbage_is_collected_at_the_same_points(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.testing.virtual_time.COLLECT_EVERY", 500)
+    monkeypatch.setattr("agentbus.testing._virtual_time.COLLECT_EVERY", 500)
     closed: list[float] = []
 
     async def generate(sim: Simulation):

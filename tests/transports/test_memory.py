@@ -17,7 +17,7 @@ from structlog.testing import capture_logs
 
 from agentbus._subjects import matches
 from agentbus.errors import Closed, NotConnected, PayloadTooLarge, StorageFailed, SubjectError
-from agentbus.testing.conformance_ground import Inbox, Worker
+from agentbus.testing._conformance_fixtures import Inbox, Worker
 from agentbus.transports.memory.link import Link
 from agentbus.transports.memory.routes import Interest, Routes
 from agentbus.transports.memory.stream import overlap

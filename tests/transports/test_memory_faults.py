@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected, StorageFailed
-from agentbus.testing.conformance_ground import Inbox, Worker
+from agentbus.testing._conformance_fixtures import Inbox, Worker
 from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
 from agentbus.transports.transport import ConsumerSpec, Job, StreamSpec
 from tests.virtual_loop import run_virtually

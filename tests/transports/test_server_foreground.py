@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.testing.cluster import free_ports
+from agentbus.testing._cluster import free_ports
 from agentbus.transports.embedded.config import ServerOptions, server_folder
 from agentbus.transports.embedded.foreground import Credentials, serve
 from agentbus.transports.embedded.server import acquire

@@ -14,7 +14,7 @@ import pytest
 from agentbus.conversations._chat_values import Call, Heard, Offer, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.errors import AnswerBroken, ConfigurationError, NotRecorded
-from agentbus.testing.simulation import Simulation
+from agentbus.testing._simulation import Simulation
 
 from .asking import HELLO, KEY, LOOKUP, answer, served
 

@@ -20,7 +20,7 @@ from ..security._keys import KeyPair
 from ..security.realm._folder import RealmFolder
 from ..security.realm._identity_issuer import Wanted
 from ..transports.transport import Headers
-from .cluster import ASK_S, Cluster
+from ._cluster import ASK_S, Cluster
 
 ASKS_AS = "cluster-probe"
 """The node in whose name servers are asked."""

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed
 from ..transports.transport import StoredMessage, StreamLimits, StreamSpec, Transport, Write
-from .conformance_ground import Check, Collected, Ground, is_linked, promise, refused_async, require
+from ._conformance_fixtures import Check, Collected, Ground, is_linked, promise, refused_async, require
 
 
 async def keys(ground: Ground, link: Transport, **settings: object) -> StreamSpec:

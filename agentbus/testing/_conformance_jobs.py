@@ -10,8 +10,8 @@ import asyncio
 
 from ..errors import StorageFailed
 from ..transports.transport import ConsumerSpec, Job, StreamSpec, Transport
-from .conformance_ground import Check, Ground, promise, refused_async, require
-from .conformance_streams import ack, consume, consumer, numbered, store
+from ._conformance_fixtures import Check, Ground, promise, refused_async, require
+from ._conformance_streams import ack, consume, consumer, numbered, store
 
 SHORT_ACK_S = 0.5
 

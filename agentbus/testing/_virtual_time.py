@@ -18,9 +18,9 @@ from contextvars import Context
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from .failures import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
-from .process import Process, process_of
-from .waiting import describe_tasks
+from ._await_locations import describe_tasks
+from ._errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
+from ._simulated_process import Process, process_of
 
 T = TypeVar("T")
 

@@ -16,9 +16,9 @@ from ..runtime._node import Node
 from ..transports.memory.link import BROKER
 from ..transports.memory.transport import MemoryBroker
 from ..transports.transport import FrameGuard, StreamLimits
-from .event_log import EventLog
-from .process import Process, SimulatedNode
-from .virtual_time import tasks_of
+from ._event_log import EventLog
+from ._simulated_process import Process, SimulatedNode
+from ._virtual_time import tasks_of
 
 EPOCH_S = 946_684_800.0
 """Where the nodes' clocks begin: 2000-01-01T00:00:00Z."""

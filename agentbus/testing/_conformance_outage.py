@@ -9,8 +9,8 @@ import asyncio
 
 from ..errors import NotConnected
 from ..transports.transport import Transport
-from .conformance_ground import Check, Ground, is_linked, promise, refused, refused_async, require, send_until_taken
-from .conformance_streams import ack, consume, consumer, store
+from ._conformance_fixtures import Check, Ground, is_linked, promise, refused, refused_async, require, send_until_taken
+from ._conformance_streams import ack, consume, consumer, store
 
 LOST_S = 10.0
 """Seconds within which a transport notices that its broker has stopped, or is back."""

@@ -17,12 +17,12 @@ from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory.link import BROKER
 from ..transports.memory.transport import MemoryBroker
-from .event_log import EventLog
-from .failures import BackgroundFailed, SimulationFailed, TasksLeft
-from .isolation import LogEntry, isolated
-from .members import Members, NodeOptions, Surroundings
-from .virtual_time import VirtualTimeLoop
-from .waiting import describe_tasks
+from ._await_locations import describe_tasks
+from ._errors import BackgroundFailed, SimulationFailed, TasksLeft
+from ._event_log import EventLog
+from ._global_state import LogEntry, isolated
+from ._simulated_nodes import Members, NodeOptions, Surroundings
+from ._virtual_time import VirtualTimeLoop
 
 T = TypeVar("T")
 

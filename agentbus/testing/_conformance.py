@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..transports.transport import TransportFactory
-from .conformance_ground import BrokerControl, Check, Ground
-from .conformance_jobs import JOBS
-from .conformance_live import LIVE
-from .conformance_outage import OUTAGE
-from .conformance_storage import STORAGE, STORAGE_OUTAGE
-from .conformance_streams import STREAMS
+from ._conformance_fixtures import BrokerControl, Check, Ground
+from ._conformance_jobs import JOBS
+from ._conformance_live import LIVE
+from ._conformance_outage import OUTAGE
+from ._conformance_storage import STORAGE, STORAGE_OUTAGE
+from ._conformance_streams import STREAMS
 
 __all__ = ["CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "Ground", "check_transport"]
 

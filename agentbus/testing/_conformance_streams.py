@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from ..errors import PayloadTooLarge, StorageFailed
 from ..transports.transport import ConsumerSpec, Consumption, Job, StreamSpec, Transport
-from .conformance_ground import Check, Ground, promise, refused_async, require
+from ._conformance_fixtures import Check, Ground, promise, refused_async, require
 
 
 def consumer(
