@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
     from .runtime._run import run
-    from .transports.stream_values import StreamLimits
+    from .transports._stream_specs import StreamLimits
 
 __all__ = [
     "Agent",

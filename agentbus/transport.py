@@ -1,3 +1,3 @@
-"""`agentbus.transports.transport`, by its short path."""
+"""`agentbus.transports._interface`, by its short path."""
 
-from .transports.transport import *  # noqa: F403
+from .transports._interface import *  # noqa: F403

@@ -18,7 +18,7 @@ from agentbus.messaging._serialization import PLAIN, SEALED, Frame, encode_frame
 from agentbus.security import Guard, KeyPair, signed_enrolment
 from agentbus.security._signed_frames import packed, parsed, signable
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers, Transport
+from agentbus.transports._interface import Headers, Transport
 from examples.bench.v1.bench_pb2 import Answer, Question, Sample
 
 from .sides.signed import guard_of

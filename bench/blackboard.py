@@ -33,7 +33,7 @@ from agentbus.errors import AgentBusError
 from agentbus.limits import Watcher
 from agentbus.messaging._serialization import full_name
 from agentbus.testing import Simulation
-from agentbus.transports.transport import FrameGuard, Job, Opened, Transport
+from agentbus.transports._interface import FrameGuard, Job, Opened, Transport
 from examples.bench.v1.bench_pb2 import Answer, Question
 
 from .table import number

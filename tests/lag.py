@@ -14,7 +14,7 @@ from functools import partial
 
 import pytest
 
-from agentbus.transports.nats.link import Link
+from agentbus.transports.nats._connection import Link
 
 DELAYS_S = (0.0, 0.0, 0.002, 0.005, 0.012)
 EXACT = ("test_drain_under_way.py", "test_nats_link.py", "test_nats_silence.py")

@@ -85,7 +85,7 @@ PLAIN = """
 import asyncio, sys
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, Node, on, rpc
-import agentbus.transports.nats.transport
+import agentbus.transports.nats._transport
 
 class Hall(Agent):
     @on(Int64Value)
@@ -121,7 +121,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
         "agentbus.runtime._durable_worker",
         "agentbus.runtime._lifecycle_hooks",
         "agentbus.runtime._periodic_tasks",
-        "agentbus.transports.embedded.server",
+        "agentbus.transports.embedded._server",
         "rich",
         "structlog",
     }

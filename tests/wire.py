@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from agentbus._subjects import Subjects
 from agentbus.messaging._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers, Transport
+from agentbus.transports._interface import Headers, Transport
 
 from .waiting import until
 

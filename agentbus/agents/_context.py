@@ -22,7 +22,7 @@ from ..messaging._serialization import Cause, Frame, sender_of, traceparent
 from ..observability._active_agents import Activity
 from ..observability._counters import NodeStatistics
 from ..peers import Electorate, PeerView
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 from ._capabilities import conversations
 from ._host_protocols import AgentView
 from ._requests import Speaker

@@ -21,7 +21,7 @@ from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Subject
 from ..messaging._batching import MESSAGE_BYTES
 from ..messaging._port import serialize
 from ..messaging._serialization import full_name
-from ..transports.transport import Stored
+from ..transports._interface import Stored
 from ._call_validation import check_recipient
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._deadline import check

@@ -17,7 +17,7 @@ from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._identity_protocol import NodeIdentity
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Denial, Headers, LinkState, LinkWatcher, Transport
+from agentbus.transports._interface import Denial, Headers, LinkState, LinkWatcher, Transport
 
 from ._discovery_census import Census
 from ._output import note

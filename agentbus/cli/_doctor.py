@@ -17,8 +17,8 @@ from agentbus.messaging._dead_letter_expiry import removal_command, set_by_older
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.observability import _log_setup as logs
 from agentbus.observability._terminal import shell_command
-from agentbus.transports.nats.jetstream import STREAM_MISSING, needed_changes
-from agentbus.transports.stream_values import StreamLimits, StreamSpec
+from agentbus.transports._stream_specs import StreamLimits, StreamSpec
+from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
 
 from ._connection import Link, linked, own_name
 from ._discovery_census import Census

@@ -13,7 +13,7 @@ from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import LargeMessage
-from ..transports.transport import Restricted
+from ..transports._interface import Restricted
 
 HEAD = 1024
 """Bytes that headers take beside a piece, at most."""

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ..errors import ConfigurationError
-from ..transports.embedded.config import state_home
+from ..transports.embedded._config import state_home
 
 FOLDER = "AGENTBUS_CONTENT"
 LIMIT = "AGENTBUS_CONTENT_LIMIT"

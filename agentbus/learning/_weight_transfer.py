@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from ..messaging._bus import Bus
     from ..messaging._inbound_message import Inbound
     from ..messaging._port import Port
-    from ..transports.transport import Headers
+    from ..transports._interface import Headers
 
 PIECE = 512 << 10
 """Bytes of a piece; what is not larger goes in one message."""

@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 from ._disk_files import TEMPORARY, Disk
 from ._store import Batch
 from ._tiles import MAX_ENTRY, File, place_of

@@ -13,8 +13,8 @@ from typing import Protocol
 from .._subjects import check_name
 from ..errors import Conflict, LedgerInvalid, NotConnected
 from ..storage import Bucket
-from ..transports.stream_values import ONE, default
-from ..transports.transport import Transport
+from ..transports._interface import Transport
+from ..transports._stream_specs import ONE, default
 from ._tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 Batch = tuple[int, list[bytes]]

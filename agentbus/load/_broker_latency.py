@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 
 from ..errors import AgentBusError
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 from ._latency import Latencies
 from ._periodic_sampler import PERIOD_S, Watch
 

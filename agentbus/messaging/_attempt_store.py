@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from hashlib import blake2b
 
 from ..errors import Conflict, StorageFailed
-from ..transports.transport import Job
+from ..transports._interface import Job
 from ._bus import Bus
 from ._retry_policy import Attempts, Event, decode_page, encode_page
 

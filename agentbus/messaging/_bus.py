@@ -24,14 +24,7 @@ from google.protobuf.message import Message
 from .._subjects import Subjects
 from ..errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauthorized
 from ..limits import Limits, Watcher
-from ..transports.transport import (
-    Confirming,
-    FrameGuard,
-    Headers,
-    Receiver,
-    Subscription,
-    Transport,
-)
+from ..transports._interface import Confirming, FrameGuard, Headers, Receiver, Subscription, Transport
 from ._accepted_requests import PendingRequests
 from ._batching import Lane, joined
 from ._buffered_replies import LateAnswers

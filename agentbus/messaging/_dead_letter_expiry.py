@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError
-from ..transports.stream_values import StreamLimits
-from ..transports.transport import Inspecting, Transport
+from ..transports._interface import Inspecting, Transport
+from ..transports._stream_specs import StreamLimits
 from ._durable_streams import dead_spec, log_spec
 
 if TYPE_CHECKING:

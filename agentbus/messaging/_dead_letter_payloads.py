@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from ..errors import StorageFailed
-from ..transports.transport import StoredMessage
+from ..transports._interface import StoredMessage
 from ._durable_streams import DEAD_CONTENT, DurableStreams
 
 if TYPE_CHECKING:

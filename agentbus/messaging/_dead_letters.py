@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
-from ..transports.stored import MESSAGE_ID
-from ..transports.transport import Inspecting, Job, StoredMessage
+from ..transports._interface import Inspecting, Job, StoredMessage
+from ..transports._store_validation import MESSAGE_ID
 from ._dead_letter_payloads import give_back, keep_content, kept_content
 from ._durable_streams import (
     DEAD_ATTEMPTS,

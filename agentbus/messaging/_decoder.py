@@ -10,7 +10,7 @@ from ._inbound_message import Inbound, is_json
 from ._serialization import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
 
 if TYPE_CHECKING:
-    from ..transports.transport import Headers, Job, Opened
+    from ..transports._interface import Headers, Job, Opened
     from ._bus import Bus
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ..declared._default_package import unreported
 from ..observability._loggers import get_logger
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 
 
 def warn_of_default_package(transport: Transport, type_name: str) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
 
-from ..transports.transport import Stored, Together, Unplaced
+from ..transports._interface import Stored, Together, Unplaced
 from ._frames import SingleFrames
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from .._subjects import Subjects
-from ..transports.stream_values import FOREVER, StreamLimits, StreamSpec, default
-from ..transports.transport import Inspecting, Transport
+from ..transports._interface import Inspecting, Transport
+from ..transports._stream_specs import FOREVER, StreamLimits, StreamSpec, default
 
 DEAD_REASON = "Agentbus-Dead-Reason"
 DEAD_BEHAVIOR = "Agentbus-Dead-Behavior"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, cast
 
-from ..transports.transport import Receiver, Subscription, Transport
+from ..transports._interface import Receiver, Subscription, Transport
 from ._serialization import Cause, Frame
 
 Take = Callable[[str, Frame, str], None]

@@ -26,8 +26,8 @@ from ..errors import (
     Unauthorized,
     revive,
 )
-from ..transports.stored import MESSAGE_ID
-from ..transports.transport import Headers, Job, Opened
+from ..transports._interface import Headers, Job, Opened
+from ..transports._store_validation import MESSAGE_ID
 from ._frames import WHOLE
 from ._serialization import MAX_DEADLINE_MS, NO_CAUSE, Cause, Failure, Frame
 

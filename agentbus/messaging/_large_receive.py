@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
-from ..transports.transport import Job, JobView
+from ..transports._interface import Job, JobView
 from ._inbound_message import Inbound, Listener
 from ._large_send import MOST, SLOWEST, Carrier, check_size, unkept
 from ._request_call import Call

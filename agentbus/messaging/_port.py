@@ -27,7 +27,7 @@ from ..errors import (
     StorageFailed,
     TooFewReplies,
 )
-from ..transports.transport import Gathering, Stored
+from ..transports._interface import Gathering, Stored
 from ._backpressure import Pacer
 from ._batching import Lane
 from ._bus import Bus

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ..errors import SchemaMismatch, Unauthorized
-from ..transports.transport import Denial
+from ..transports._interface import Denial
 from ._call_registry import WITHOUT_FRAMES
 from ._inbound_message import PART, Inbound, Listener, foreign_error, header
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 if TYPE_CHECKING:
-    from ..transports.transport import Headers
+    from ..transports._interface import Headers
     from ._bus import Bus
 
 BROKER_ONLY = ".own.r"

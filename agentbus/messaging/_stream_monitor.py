@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from .. import _late as late
 from .._subjects import matches
 from ..errors import AgentBusError
-from ..transports.transport import Inspecting, Restricted, StreamState, Transport
+from ..transports._interface import Inspecting, Restricted, StreamState, Transport
 from ._dead_letter_expiry import DeadLetterExpiry
 from ._durable_streams import DurableStreams
 

@@ -9,7 +9,7 @@ from ._inbound_message import Inbound, Listener
 from ._serialization import LARGE_TYPE, Frame
 
 if TYPE_CHECKING:
-    from ..transports.transport import Headers
+    from ..transports._interface import Headers
     from ._bus import Bus
     from ._near import Answering
 

@@ -13,7 +13,7 @@ from ..errors import AgentBusError
 
 if TYPE_CHECKING:
     from ..messaging._cause_history import Causes
-    from ..transports.transport import Transport
+    from ..transports._interface import Transport
 
 BATCH = 16
 """Messages that are told, or steps of a search, in one turn: about a millisecond."""

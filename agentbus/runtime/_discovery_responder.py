@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from ..errors import AgentBusError
 
 if TYPE_CHECKING:
-    from ..transports.transport import Transport
+    from ..transports._interface import Transport
 
 AT_ONCE = 8
 """Answers in one turn: they take about 1 ms."""

@@ -22,7 +22,7 @@ from ._discovery_responder import RollCall
 
 if TYPE_CHECKING:
     from ..messaging._cause_history import Causes
-    from ..transports.transport import Headers, Subscription, Transport
+    from ..transports._interface import Headers, Subscription, Transport
     from ._agent_runner import AgentCell
 
 

@@ -26,7 +26,7 @@ from ._replica_probe import ReplicaProbe
 
 if TYPE_CHECKING:
     from ..messaging._inbound_message import Inbound, Listener
-    from ..transports.transport import Consumption, Subscription
+    from ..transports._interface import Consumption, Subscription
     from ._bidder import Bidder
     from ._shared_subscriptions import Cancel
 

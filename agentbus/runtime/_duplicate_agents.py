@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from ..errors import AgentBusError
-from ..transports.transport import Headers
+from ..transports._interface import Headers
 
 if TYPE_CHECKING:
     from ._node import Node

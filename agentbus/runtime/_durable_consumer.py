@@ -17,7 +17,7 @@ from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
 from ..messaging._attempt_store import AttemptLog
 from ..messaging._dead_letters import REST_TYPE, RETURNED
 from ..messaging._serialization import ReturnedEvent, full_name
-from ..transports.transport import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
+from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
 
 if TYPE_CHECKING:
     from ..agents._behavior_specs import OnSpec

@@ -41,7 +41,7 @@ from ..messaging._large_receive import LargeJob
 from ..messaging._large_send import SLOWEST
 from ..messaging._retry_policy import Attempts, Patience
 from ..messaging._serialization import LARGE_TYPE, full_name
-from ..transports.transport import Job, identity_of
+from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, Worker, failure_of
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from ..errors import ConfigurationError
 if TYPE_CHECKING:
     from ..agents._requests import Speaker
     from ..peers import Electorate
-    from ..transports.transport import FrameGuard, Transport
+    from ..transports._interface import FrameGuard, Transport
 
 
 class NodeIdentity(Protocol):

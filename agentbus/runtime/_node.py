@@ -45,7 +45,7 @@ from ..observability._counters import AgentStatistics, NodeStatistics
 from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
-from ..transports.transport import FrameGuard, LinkState, StreamLimits, Transport
+from ..transports._interface import FrameGuard, LinkState, StreamLimits, Transport
 from ._agent_registry import EVENTS_S, HostedAgents
 from ._agent_validation import check_agent, check_agents, check_url
 from ._discovery_protocol import AgentInfo

@@ -19,7 +19,7 @@ from ..messaging._large_send import Departures
 from ..messaging._port import Port
 from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamWatch
-from ..transports.transport import FrameGuard, StreamLimits, Transport
+from ..transports._interface import FrameGuard, StreamLimits, Transport
 from ._context_vars import CleanContexts
 from ._failure_reports import Reporting
 from ._shared_subscriptions import Routes

@@ -18,7 +18,7 @@ from ._mailbox import part
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
     from ..messaging._inbound_message import Inbound, Listener
-    from ..transports.transport import Subscription
+    from ..transports._interface import Subscription
 
 Cancel = Callable[[], None]
 """Ends a subscription; a second call does nothing."""

@@ -28,7 +28,7 @@ from hashlib import sha256
 from .._subjects import check_name
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFailed, SubjectError, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
-from ..transports.transport import Job, Opened, Repeated, Transport
+from ..transports._interface import Job, Opened, Repeated, Transport
 from ._content_attestation import Attester
 from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, verified_enrolment
 from ._graylist_sampling import Isolated

@@ -21,7 +21,7 @@ from typing import Self
 from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
 from ..runtime._node import Node
-from ..transports.nats.transport import Endpoint, NatsTransport
+from ..transports.nats._transport import Endpoint, NatsTransport
 from ._credentials import Credentials
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers

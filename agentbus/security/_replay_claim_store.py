@@ -30,7 +30,7 @@ from typing import NamedTuple
 
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
-from ..transports.transport import Job, JobView, StoredMessage, Transport
+from ..transports._interface import Job, JobView, StoredMessage, Transport
 from ._replay_claims import Claim
 from ._replay_pages import NAME_BYTES, PAGES, Page, SharedPage
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from .._validation import settle_numbers
 from ..errors import ConfigurationError
 from ..storage.leases._config import LeaseConfig
-from ..transports.stream_values import FOREVER, StreamLimits
+from ..transports._stream_specs import FOREVER, StreamLimits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,8 +13,8 @@ from dataclasses import replace
 from .._subjects import check_name
 from .._validation import check_bytes, count
 from ..errors import ConfigurationError
-from ..transports.stream_values import FOREVER
-from ..transports.transport import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
+from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
+from ..transports._stream_specs import FOREVER
 from ._codec import decode_attest, decode_entry, encode
 from ._model import Attest, Claim, Entry, Segment, ShardJob
 

@@ -10,7 +10,7 @@ from .._subjects import check_name
 from .._validation import settle_numbers
 from ..errors import ConfigurationError
 from ..peers import PeerId
-from ..transports.stream_values import ONE
+from ..transports._stream_specs import ONE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from .._validation import count
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 from ._job_streams import Journal
 from ._model import Segment, ShardJob
 from ._result_log import ShardLog, Trust, everybody

@@ -15,7 +15,7 @@ from ..errors import AgentBusError, Closed, NotConnected
 from ..peers import PeerId, StandingView
 from ..storage import Bucket
 from ..storage.leases import Holder, Leases
-from ..transports.transport import Consumption
+from ..transports._interface import Consumption
 from ._codec import to_report
 from ._config import ShardConfig
 from ._job_streams import Journal

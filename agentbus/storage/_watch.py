@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from ..transports.transport import Consumption, StoredMessage, Transport
+from ..transports._interface import Consumption, StoredMessage, Transport
 from ._model import Entry
 
 MOST = 4096

@@ -26,8 +26,8 @@ from types import TracebackType
 from typing import Any, Self
 
 from ..errors import ServerFailed
-from ..transports.embedded.binary import find_server
-from ..transports.embedded.guardian import die_with_parent
+from ..transports.embedded._server_binary import find_server
+from ..transports.embedded._server_guardian import die_with_parent
 
 POLL_S = 0.02
 """Seconds between two checks whether a server answers."""

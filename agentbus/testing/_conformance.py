@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..transports.transport import TransportFactory
+from ..transports._interface import TransportFactory
 from ._conformance_fixtures import BrokerControl, Check, Ground
 from ._conformance_jobs import JOBS
 from ._conformance_live import LIVE

@@ -14,7 +14,7 @@ from typing import Generic, Protocol, TypeVar
 from uuid import uuid4
 
 from ..errors import AgentBusError, NotConnected
-from ..transports.transport import (
+from ..transports._interface import (
     Consumption,
     Headers,
     Job,

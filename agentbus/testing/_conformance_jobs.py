@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from ..errors import StorageFailed
-from ..transports.transport import ConsumerSpec, Job, StreamSpec, Transport
+from ..transports._interface import ConsumerSpec, Job, StreamSpec, Transport
 from ._conformance_fixtures import Check, Ground, promise, refused_async, require
 from ._conformance_streams import ack, consume, consumer, numbered, store
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 
 from ..errors import Closed, PayloadTooLarge, SubjectError
-from ..transports.transport import NO_RESPONDERS, Headers, Transport
+from ..transports._interface import NO_RESPONDERS, Headers, Transport
 from ._conformance_fixtures import Check, Ground, Inbox, promise, refused, refused_async, require, send_paced
 
 SUBJECTS = ("a", "b", "a.b", "a.c", "b.b", "a.b.c", "a.b.c.d", "a.x.c", "ab.b", "A.b", "a.bb")

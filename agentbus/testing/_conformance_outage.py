@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 
 from ..errors import NotConnected
-from ..transports.transport import Transport
+from ..transports._interface import Transport
 from ._conformance_fixtures import Check, Ground, is_linked, promise, refused, refused_async, require, send_until_taken
 from ._conformance_streams import ack, consume, consumer, store
 

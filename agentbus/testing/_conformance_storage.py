@@ -9,7 +9,7 @@ import asyncio
 from dataclasses import replace
 
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed
-from ..transports.transport import StoredMessage, StreamLimits, StreamSpec, Transport, Write
+from ..transports._interface import StoredMessage, StreamLimits, StreamSpec, Transport, Write
 from ._conformance_fixtures import Check, Collected, Ground, is_linked, promise, refused_async, require
 
 

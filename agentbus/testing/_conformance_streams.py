@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from ..errors import PayloadTooLarge, StorageFailed
-from ..transports.transport import ConsumerSpec, Consumption, Job, StreamSpec, Transport
+from ..transports._interface import ConsumerSpec, Consumption, Job, StreamSpec, Transport
 from ._conformance_fixtures import Check, Ground, promise, refused_async, require
 
 

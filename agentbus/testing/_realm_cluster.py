@@ -19,7 +19,7 @@ from ..security._identity import Identity
 from ..security._keys import KeyPair
 from ..security.realm._folder import RealmFolder
 from ..security.realm._identity_issuer import Wanted
-from ..transports.transport import Headers
+from ..transports._interface import Headers
 from ._cluster import ASK_S, Cluster
 
 ASKS_AS = "cluster-probe"

@@ -13,9 +13,9 @@ from ..errors import ConfigurationError
 from ..limits import Limits
 from ..peers import PeerView
 from ..runtime._node import Node
-from ..transports.memory.link import BROKER
-from ..transports.memory.transport import MemoryBroker
-from ..transports.transport import FrameGuard, StreamLimits
+from ..transports._interface import FrameGuard, StreamLimits
+from ..transports.memory._connection import BROKER
+from ..transports.memory._transport import MemoryBroker
 from ._event_log import EventLog
 from ._simulated_process import Process, SimulatedNode
 from ._virtual_time import tasks_of

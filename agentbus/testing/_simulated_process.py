@@ -16,11 +16,11 @@ from ..agents._agent import Agent
 from ..agents._supervision import Supervision
 from ..errors import Closed
 from ..runtime._node import Node
-from ..transports.memory.consumer import Pull
-from ..transports.memory.follower import Following
-from ..transports.memory.routes import Interest
-from ..transports.memory.transport import MemoryBroker, MemoryTransport
-from ..transports.transport import ConsumerSpec, Headers, Job, Receiver, StoredMessage
+from ..transports._interface import ConsumerSpec, Headers, Job, Receiver, StoredMessage
+from ..transports.memory._consumer import Pull
+from ..transports.memory._ordered_consumer import Following
+from ..transports.memory._subscription_trie import Interest
+from ..transports.memory._transport import MemoryBroker, MemoryTransport
 
 
 class Process:

@@ -15,8 +15,8 @@ from typing import Any, TypeVar, Unpack
 from ..agents._agent import Agent
 from ..errors import ConfigurationError
 from ..runtime._node import Node
-from ..transports.memory.link import BROKER
-from ..transports.memory.transport import MemoryBroker
+from ..transports.memory._connection import BROKER
+from ..transports.memory._transport import MemoryBroker
 from ._await_locations import describe_tasks
 from ._errors import BackgroundFailed, SimulationFailed, TasksLeft
 from ._event_log import EventLog

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 
 from ..errors import ConfigurationError, UnknownScheme
-from .transport import Transport
+from ._interface import Transport
 
 ENVIRONMENT = "AGENTBUS_URL"
 DEFAULT = "embedded://"
@@ -34,7 +34,7 @@ def open_transport(url: str | None, *, name: str) -> Transport:
     scheme, separator, rest = url.partition("://")
     match scheme if separator else "":
         case "memory":
-            from .memory.transport import MemoryBroker, MemoryTransport
+            from .memory._transport import MemoryBroker, MemoryTransport
 
             try:
                 broker = MemoryBroker.named(rest)
@@ -43,11 +43,11 @@ def open_transport(url: str | None, *, name: str) -> Transport:
                 raise ConfigurationError(text) from None
             return MemoryTransport(broker, name=name)
         case "embedded":
-            from .embedded.transport import EmbeddedTransport
+            from .embedded._transport import EmbeddedTransport
 
             return EmbeddedTransport(rest, name=name)
         case "nats" | "tls":
-            from .nats.transport import NatsTransport
+            from .nats._transport import NatsTransport
 
             return NatsTransport(url, name=name)
         case _:

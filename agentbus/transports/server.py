@@ -1,3 +1,3 @@
-"""`agentbus.transports.embedded.server`, by its short path."""
+"""`agentbus.transports.embedded._server`, by its short path."""
 
-from .embedded.server import *  # noqa: F403
+from .embedded._server import *  # noqa: F403

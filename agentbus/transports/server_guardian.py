@@ -1,3 +1,3 @@
-"""`agentbus.transports.embedded.guardian`, by its short path."""
+"""`agentbus.transports.embedded._server_guardian`, by its short path."""
 
-from .embedded.guardian import *  # noqa: F403
+from .embedded._server_guardian import *  # noqa: F403

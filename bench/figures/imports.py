@@ -52,7 +52,7 @@ async def once(statement: str) -> float:
 
 async def ours(ground: Ground) -> Measures:
     """agentbus and its NATS transport."""
-    return await timed("from agentbus import Node; import agentbus.transports.nats.transport")
+    return await timed("from agentbus import Node; import agentbus.transports.nats._transport")
 
 
 async def dependencies(ground: Ground) -> Measures:

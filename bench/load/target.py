@@ -12,7 +12,7 @@ from typing import Any
 from agentbus import Agent, Context, Node, StreamLimits, on, rpc
 from agentbus.load._latency import Latencies, Seconds
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers, Transport
+from agentbus.transports._interface import Headers, Transport
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
 
 from .settings import Settings, agent_name

@@ -178,7 +178,7 @@ async def hear_stored(channel: Channel, *, url: str, realm: str, count: int) -> 
 
 async def host_many(channel: Channel, *, url: str, realm: str, count: int) -> dict[str, Any]:
     """Starts a node of `count` agents."""
-    import_module("agentbus.transports.nats.transport")  # the other side has imported its client, too
+    import_module("agentbus.transports.nats._transport")  # the other side has imported its client, too
     before = resident_bytes()
     began = time.perf_counter()
     async with Node(url, realm=realm, agents={f"idle-{place}": Idle() for place in range(count)}):

@@ -36,8 +36,8 @@ from agentbus.errors import (
 from agentbus.messaging._serialization import PLAIN, Failure, Frame, decode_frame, encode_frame
 from agentbus.runtime._bidder import HELD, OPEN
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryTransport
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
+from agentbus.transports.memory._transport import MemoryTransport
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
 from tests.nats_server import NatsServer

@@ -16,7 +16,7 @@ from agentbus.errors import AgentNotFound, BoardFull, HandlerFailed, NotConnecte
 from agentbus.membership import Membership
 from agentbus.membership import local as members
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
 
 from .team import TEAM, Courier, Everyone, join, same

@@ -17,7 +17,7 @@ from agentbus.cli import _connection as link_module
 from agentbus.cli._connection import Link
 from agentbus.errors import DeadlineExceeded
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.commands import ROOT, Ended, agentbus, end, finish, line, running
 from tests.cli.world import Echo, Thermostat

@@ -12,9 +12,18 @@ import pytest
 
 from agentbus.errors import AgentBusError, PayloadTooLarge, StorageFailed, SubjectError
 from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
-from agentbus.transports.memory.link import header_bytes
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import ConsumerSpec, Headers, Job, Receiver, Stored, StoredMessage, StreamSpec, Write
+from agentbus.transports._interface import (
+    ConsumerSpec,
+    Headers,
+    Job,
+    Receiver,
+    Stored,
+    StoredMessage,
+    StreamSpec,
+    Write,
+)
+from agentbus.transports.memory._connection import header_bytes
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
 

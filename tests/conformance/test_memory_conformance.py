@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check, check_transport
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import TransportFactory
+from agentbus.transports._interface import TransportFactory
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
 

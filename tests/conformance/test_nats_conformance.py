@@ -11,8 +11,8 @@ import pytest
 import uvloop
 
 from agentbus.testing._conformance import CHECKS, OUTAGE_CHECKS, Check
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Transport
+from agentbus.transports._interface import Transport
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 

@@ -20,7 +20,7 @@ from nats.aio.msg import Msg
 from agentbus import Agent, Backoff, Context, Node, Refused, Supervision, on, rpc
 from agentbus.errors import Busy, SchemaMismatch
 from agentbus.observability._counters import Counters
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 
 from ..nats_server import NatsServer

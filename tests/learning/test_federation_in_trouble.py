@@ -10,7 +10,7 @@ from agentbus.errors import Refused, TooFewReplies
 from agentbus.learning import Federation, Update, masks
 from agentbus.learning._weight_transfer import PIECE, Depot
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryTransport
+from agentbus.transports.memory._transport import MemoryTransport
 
 from .toys import Adds
 

@@ -38,7 +38,7 @@ from agentbus.ledger._store import Store
 from agentbus.ledger._tiles import decode_bundle
 from agentbus.runtime import _agent_runner as cell
 from agentbus.testing import Simulation
-from agentbus.transports.transport import Transport
+from agentbus.transports._interface import Transport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.world import Courier
 from tests.ledger.logs import LOG, LOG_KEY, ONE, ONE_KEY, TWO, TWO_KEY

@@ -28,8 +28,8 @@ from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._port import MAX_LANES, Port
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, decode_frame, encode_frame, full_name, to_failure
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import FrameGuard, Opened, Transport
+from agentbus.transports._interface import FrameGuard, Opened, Transport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.left_over import deadlines_left
 from tests.waiting import turns, until

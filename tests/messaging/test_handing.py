@@ -11,8 +11,8 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, Busy, Context, Node, NoResponders, on, rpc
 from agentbus.messaging._frames import PLAIN, Frame, decode_frame
 from agentbus.runtime._next_turns import TURNS
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import turns, until
 
 

@@ -14,7 +14,7 @@ from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus.approvals import Question, Settle
 from agentbus.errors import Closed, NotConnected
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.counted_calls import counted_calls
 from tests.virtual_loop import run_virtually
 from tests.waiting import turns

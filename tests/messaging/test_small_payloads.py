@@ -6,8 +6,8 @@ import pytest
 
 from agentbus import Agent, Context, Node, Supervision, rpc
 from agentbus.errors import HandlerFailed, Refused
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import LinkState
+from agentbus.transports._interface import LinkState
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.hello.v1.hello_pb2 import HelloReply, HelloRequest
 from tests.waiting import until
 

@@ -122,7 +122,7 @@ def check(found: set[str]) -> None:
 
 def page() -> Iterator[str]:
     """The page as blocks."""
-    from agentbus.transports.embedded import start
+    from agentbus.transports.embedded import _guardian_launcher as start
 
     check(read())
     passed = ", ".join(code(name) for name in (*start._PASSED_ON, *start._PASSED_ON_TO_GO))

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import HandlerFailed, NotConnected
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 from tests.waiting import turns, until
 

@@ -15,7 +15,7 @@ from agentbus.errors import ConfigurationError, HandlerFailed
 from agentbus.messaging._attempt_store import PAGES
 from agentbus.messaging._retry_policy import decode_page
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
 HOUR_S = 3600.0

@@ -21,8 +21,8 @@ from agentbus.errors import (
 from agentbus.messaging._durable_streams import DEAD_ATTEMPTS, DEAD_BEHAVIOR, DEAD_REASON, DEAD_SEQUENCE
 from agentbus.messaging._large_send import MOST
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import ConsumerSpec, Job
+from agentbus.transports._interface import ConsumerSpec, Job
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Alarm, Reading
 from tests.waiting import until
 from tests.wire import Wire, framed, wire

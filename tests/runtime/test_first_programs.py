@@ -18,7 +18,7 @@ from agentbus.errors import AgentNotFound, Closed, ConfigurationError, Definitio
 from agentbus.membership import Membership
 from agentbus.runtime._duplicate_agents import tell_of_namesakes
 from agentbus.testing import Simulation
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.cli.world import Echo
 from tests.waiting import until
 

@@ -14,7 +14,7 @@ from agentbus.errors import (
     SubjectError,
     UnknownScheme,
 )
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.waiting import until
 

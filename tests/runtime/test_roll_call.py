@@ -7,7 +7,7 @@ import json
 
 from agentbus import Agent, Node
 from agentbus.runtime._discovery_responder import AT_ONCE, MAX_QUESTIONS, RollCall
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
 

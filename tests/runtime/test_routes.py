@@ -6,7 +6,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, on
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
 

@@ -9,7 +9,7 @@ import pytest
 from agentbus import Agent, Context, on
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.testing import Simulation
-from agentbus.transports.transport import Transport
+from agentbus.transports._interface import Transport
 from examples.climate.v1.climate_pb2 import Alarm
 from tests.waiting import until
 from tests.wire import Heard, wire

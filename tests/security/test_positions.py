@@ -14,7 +14,7 @@ from agentbus.security._replay_claim_store import Delivery, Positions, page_of
 from agentbus.security._replay_claims import Claim, Claims
 from agentbus.security._replay_pages import Page
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers, Transport
+from agentbus.transports._interface import Headers, Transport
 from tests.waiting import until
 
 

@@ -10,9 +10,9 @@ from agentbus.membership import local as fast
 from agentbus.sharding import Journal, Outcome
 from agentbus.sharding._codec import ShardReport
 from agentbus.testing import Simulation
-from agentbus.transports.memory.broker import MemoryBroker
-from agentbus.transports.memory.transport import MemoryTransport
-from agentbus.transports.transport import StreamSpec
+from agentbus.transports._interface import StreamSpec
+from agentbus.transports.memory._broker import MemoryBroker
+from agentbus.transports.memory._transport import MemoryTransport
 
 from .world import CONFIG, JOB, Chain, batches, feed, outcome, plain_loop
 

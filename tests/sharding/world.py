@@ -8,7 +8,7 @@ from typing import Any
 
 from agentbus.peers import PeerId, Standing
 from agentbus.sharding import Journal, Outcome, ShardConfig, ShardJob, ShardWorker, collect, local
-from agentbus.transports.transport import Transport
+from agentbus.transports._interface import Transport
 
 JOB = ShardJob(name="chain", shards=4)
 CONFIG = local()

@@ -11,9 +11,9 @@ from typing import Protocol
 
 import pytest
 
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Transport
+from agentbus.transports._interface import Transport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 from tests.virtual_loop import run_virtually
 

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError, Conflict, PayloadTooLarge, StorageFailed, SubjectError
 from agentbus.storage import Bucket, Delete, Entry, Put, Store, Watch
-from agentbus.transports.transport import StoredMessage
+from agentbus.transports._interface import StoredMessage
 
 from .conftest import Play, World
 

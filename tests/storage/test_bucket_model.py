@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from agentbus.errors import Conflict
 from agentbus.storage import Bucket, Delete, Put, Watch
 from agentbus.testing import VirtualTimeLoop
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 
 KEYS = st.sampled_from(["a", "b", "a.c"])
 VALUES = st.binary(max_size=3)

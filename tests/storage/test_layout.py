@@ -9,7 +9,7 @@ import pytest
 from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError
 
 from agentbus.storage import Bucket
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 
 from .conftest import serving
 

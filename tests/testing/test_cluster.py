@@ -11,7 +11,7 @@ from agentbus.errors import ServerFailed
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster
 from agentbus.testing._cluster import free_ports
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 
 
 async def test_no_write_is_lost_with_the_leader_and_no_change_is_left_out() -> None:

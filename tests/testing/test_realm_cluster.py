@@ -17,7 +17,7 @@ from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
 from agentbus.testing._cluster import free_ports
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 
 
 def realm_of(folder: Path, servers: int) -> RealmFolder:

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from agentbus.testing import Cluster
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import LinkWatcher
+from agentbus.transports._interface import LinkWatcher
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 Connect = Callable[..., Awaitable[NatsTransport]]

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from agentbus._subjects import matches
-from agentbus.transports.transport import Headers, LinkState
+from agentbus.transports._interface import Headers, LinkState
 from tests.virtual_loop import JumpingSelector, VirtualLoop
 
 

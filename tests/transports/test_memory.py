@@ -18,11 +18,11 @@ from structlog.testing import capture_logs
 from agentbus._subjects import matches
 from agentbus.errors import Closed, NotConnected, PayloadTooLarge, StorageFailed, SubjectError
 from agentbus.testing._conformance_fixtures import Inbox, Worker
-from agentbus.transports.memory.link import Link
-from agentbus.transports.memory.routes import Interest, Routes
-from agentbus.transports.memory.stream import overlap
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import ConsumerSpec, LinkState, StreamLimits, StreamSpec
+from agentbus.transports._interface import ConsumerSpec, LinkState, StreamLimits, StreamSpec
+from agentbus.transports.memory._connection import Link
+from agentbus.transports.memory._stream import overlap
+from agentbus.transports.memory._subscription_trie import Interest, Routes
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
 

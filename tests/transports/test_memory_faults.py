@@ -10,8 +10,8 @@ import pytest
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected, StorageFailed
 from agentbus.testing._conformance_fixtures import Inbox, Worker
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import ConsumerSpec, Job, StreamSpec
+from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
 LOG = StreamSpec(name="log", subjects=("log.>",))

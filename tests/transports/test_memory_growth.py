@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from agentbus.storage import Bucket
-from agentbus.transports.memory.follower import WINDOW
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import StoredMessage
+from agentbus.transports._interface import StoredMessage
+from agentbus.transports.memory._ordered_consumer import WINDOW
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.counted_calls import counted_calls
 
 FEW, MANY = 300, 3_000

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from agentbus.errors import Conflict, StorageFailed
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.transport import StoredMessage, StreamLimits, StreamSpec, Write
+from agentbus.transports._interface import StoredMessage, StreamLimits, StreamSpec, Write
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
 STREAM = StreamSpec(name="kv", subjects=("kv.>",), limits=StreamLimits(max_bytes=1 << 20, max_age_s=0.0), batches=True)

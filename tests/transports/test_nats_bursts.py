@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Stored, StoredMessage, StreamSpec
+from agentbus.transports._interface import Stored, StoredMessage, StreamSpec
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -10,9 +10,9 @@ import pytest
 import structlog
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected
-from agentbus.transports.nats.handshake import check_client
-from agentbus.transports.nats.transport import Endpoint, NatsTransport
-from agentbus.transports.transport import Headers, LinkState
+from agentbus.transports._interface import Headers, LinkState
+from agentbus.transports.nats._handshake import check_client
+from agentbus.transports.nats._transport import Endpoint, NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

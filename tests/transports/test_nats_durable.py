@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from agentbus.errors import Closed, NotConnected, StorageFailed
-from agentbus.transports.nats import consumer as nats_consumer
-from agentbus.transports.nats.consumer import acknowledgement
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.nats.wire import unsub_line
-from agentbus.transports.transport import ConsumerSpec, Job, Stored, StreamLimits, StreamSpec
+from agentbus.transports._interface import ConsumerSpec, Job, Stored, StreamLimits, StreamSpec
+from agentbus.transports.nats import _pull_consumer as nats_consumer
+from agentbus.transports.nats._protocol import unsub_line
+from agentbus.transports.nats._pull_consumer import acknowledgement
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from agentbus.errors import ConfigurationError, UnknownScheme
-from agentbus.transports.nats.endpoint import Server, servers
-from agentbus.transports.nats.transport import Endpoint, NatsTransport
+from agentbus.transports.nats._endpoint import Server, servers
+from agentbus.transports.nats._transport import Endpoint, NatsTransport
 
 
 def one(url: str, **more: str) -> Server:

@@ -6,7 +6,7 @@ from structlog.testing import capture_logs
 
 from agentbus.errors import StorageFailed
 from agentbus.observability._loggers import get_logger
-from agentbus.transports.nats.statistics import FaultLog
+from agentbus.transports.nats._statistics import FaultLog
 
 
 def test_a_failure_of_the_broker_is_logged_without_a_traceback_and_a_defect_with_one() -> None:

@@ -8,9 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected, Unauthorized
-from agentbus.transports.nats import handover, link, reconnect
-from agentbus.transports.nats.transport import Endpoint, NatsTransport
-from agentbus.transports.transport import ConsumerSpec, Headers, Job, StreamSpec
+from agentbus.transports._interface import ConsumerSpec, Headers, Job, StreamSpec
+from agentbus.transports.nats import _connection as link
+from agentbus.transports.nats import _connection_handover as handover
+from agentbus.transports.nats import _reconnect as reconnect
+from agentbus.transports.nats._transport import Endpoint, NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -9,12 +9,12 @@ import pytest
 import structlog
 
 from agentbus.errors import NotConnected, PayloadTooLarge, SubjectError
-from agentbus.transports.nats import link as nats_link
-from agentbus.transports.nats.inbox import Outcome
-from agentbus.transports.nats.interests import NatsSubscription
-from agentbus.transports.nats.link import HIGH_WATER, SLICE_S, WRITE_LIMIT, Link
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Headers, LinkState
+from agentbus.transports._interface import Headers, LinkState
+from agentbus.transports.nats import _connection as nats_link
+from agentbus.transports.nats._api_requests import Outcome
+from agentbus.transports.nats._connection import HIGH_WATER, SLICE_S, WRITE_LIMIT, Link
+from agentbus.transports.nats._subscriptions import NatsSubscription
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -10,8 +10,8 @@ from collections.abc import Callable
 import pytest
 
 from agentbus.errors import NotConnected
-from agentbus.transports.nats.transport import Endpoint, NatsTransport
-from agentbus.transports.transport import LinkState
+from agentbus.transports._interface import LinkState
+from agentbus.transports.nats._transport import Endpoint, NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

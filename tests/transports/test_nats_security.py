@@ -15,7 +15,7 @@ import uvloop
 
 from agentbus.errors import NotConnected, Unauthorized
 from agentbus.security import KeyPair
-from agentbus.transports.nats.transport import Endpoint, NatsTransport
+from agentbus.transports.nats._transport import Endpoint, NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -8,8 +8,8 @@ import random
 import pytest
 
 from agentbus.errors import NotConnected
-from agentbus.transports.nats.link import Link
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._connection import Link
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

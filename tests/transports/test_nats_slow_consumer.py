@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.transports.nats.link import MUCH
+from agentbus.transports.nats._connection import MUCH
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -13,9 +13,9 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Node
 from agentbus.errors import Conflict, StorageFailed
 from agentbus.storage import Bucket
-from agentbus.transports.nats import follower as nats_follower
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Stored, StoredMessage, StreamLimits, StreamSpec, Write
+from agentbus.transports._interface import Stored, StoredMessage, StreamLimits, StreamSpec, Write
+from agentbus.transports.nats import _ordered_consumer as nats_follower
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -16,8 +16,8 @@ from agentbus._subjects import Subjects
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.storage import Bucket
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import ConsumerSpec, Job, StreamSpec
+from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
+from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
 from .conftest import Connect

@@ -8,7 +8,7 @@ import signal
 from collections.abc import Callable
 
 from agentbus import Agent, Context, Node, on
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 from examples.bench.v1.bench_pb2 import Work
 from tests.nats_server import NatsServer
 

@@ -12,7 +12,8 @@ from nats.errors import ProtocolError
 from nats.protocol.parser import Parser
 
 from agentbus.errors import ConfigurationError, SubjectError
-from agentbus.transports.nats.wire import (
+from agentbus.transports._interface import NO_RESPONDERS, Headers
+from agentbus.transports.nats._protocol import (
     MAX_LINE,
     Interest,
     Reader,
@@ -22,7 +23,6 @@ from agentbus.transports.nats.wire import (
     parse_headers,
     sub_line,
 )
-from agentbus.transports.transport import NO_RESPONDERS, Headers
 
 Event = tuple[Any, ...]
 

@@ -15,9 +15,9 @@ import nats
 import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.transports.embedded.binary import find_server
-from agentbus.transports.embedded.guardian import GRACE_S
-from agentbus.transports.embedded.server import ServerOptions, acquire, acquire_url
+from agentbus.transports.embedded._server import ServerOptions, acquire, acquire_url
+from agentbus.transports.embedded._server_binary import find_server
+from agentbus.transports.embedded._server_guardian import GRACE_S
 from tests.transports.server_world import (
     alive,
     end_all,

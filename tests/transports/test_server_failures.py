@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ServerFailed
-from agentbus.transports.embedded import binary as server_binary
-from agentbus.transports.embedded.binary import find_server
-from agentbus.transports.embedded.server import acquire
+from agentbus.transports.embedded import _server_binary as server_binary
+from agentbus.transports.embedded._server import acquire
+from agentbus.transports.embedded._server_binary import find_server
 from tests.transports.server_world import processes_in, until
 
 

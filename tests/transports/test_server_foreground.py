@@ -16,9 +16,9 @@ import pytest
 
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.testing._cluster import free_ports
-from agentbus.transports.embedded.config import ServerOptions, server_folder
-from agentbus.transports.embedded.foreground import Credentials, serve
-from agentbus.transports.embedded.server import acquire
+from agentbus.transports.embedded._config import ServerOptions, server_folder
+from agentbus.transports.embedded._foreground_server import Credentials, serve
+from agentbus.transports.embedded._server import acquire
 from tests.transports.server_world import alive, end_all, kill, talk, until, works
 
 

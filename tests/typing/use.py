@@ -32,7 +32,7 @@ from agentbus import (
 )
 from agentbus.agents._middleware import deadline, dedupe, retry
 from agentbus.deals import Deal
-from agentbus.transports.transport import Stored
+from agentbus.transports._interface import Stored
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
 
 

@@ -17,7 +17,7 @@ from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
-from agentbus.transports.transport import LinkState
+from agentbus.transports._interface import LinkState
 
 from .._connection import connect_s, link_watcher, unfinished
 

@@ -17,7 +17,7 @@ from agentbus.errors import DeadlineExceeded, Unauthorized
 from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.observability._terminal import json_text
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
 
 from .. import _output as output
 from .._common_options import read_json

@@ -19,7 +19,7 @@ from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.messaging._inbound_message import foreign_error
 from agentbus.messaging._serialization import PLAIN, SEALED, decode_frame, full_name
 from agentbus.runtime._identity_protocol import NodeIdentity
-from agentbus.transports.transport import StoredMessage, StreamLimits
+from agentbus.transports._interface import StoredMessage, StreamLimits
 
 from .. import _output as output
 from .._connection import Link, linked

@@ -29,7 +29,7 @@ def serve_secure(arguments: Namespace) -> int:
     """Makes a realm where there is none, and runs its server until SIGTERM or Ctrl-C."""
     if arguments.config_only or arguments.show_credentials:
         raise UsageError("--secure knows no password: its configuration is a file in the realm that it makes")
-    from agentbus.transports.embedded.config import server_folder
+    from agentbus.transports.embedded._config import server_folder
 
     folder = arguments.data or server_folder("secure")
     asyncio.run(_serve(arguments, _realm(arguments, folder)))
@@ -40,7 +40,7 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     from agentbus.security.realm._folder import RealmFolder, create
     from agentbus.security.realm._server_config import ServerLimits
     from agentbus.security.realm._state import REALM
-    from agentbus.transports.embedded.guardian import free_port
+    from agentbus.transports.embedded._server_guardian import free_port
 
     where = folder / "realm"
     if (where / REALM).exists():

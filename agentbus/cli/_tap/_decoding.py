@@ -12,7 +12,7 @@ from agentbus.errors import SchemaMismatch
 from agentbus.messaging._inbound_message import PART, PARTS, header, is_json
 from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
 from agentbus.observability._terminal import json_text, printable_lines
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
 
 from ._wire_dump import Fields, fields_of
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from agentbus._subjects import check_name, check_subject
 from agentbus.errors import DeadlineExceeded
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
 
 from .. import _output as output
 from .._connection import linked

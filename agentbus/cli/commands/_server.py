@@ -15,8 +15,8 @@ from .._error_output import UsageError
 from .._realm._init_options import add_founding, given
 
 if TYPE_CHECKING:
-    from agentbus.transports.embedded.config import ServerOptions
-    from agentbus.transports.embedded.foreground import ForegroundServer
+    from agentbus.transports.embedded._config import ServerOptions
+    from agentbus.transports.embedded._foreground_server import ForegroundServer
 
 LOOPBACK = ("127.", "::1", "localhost")
 SETTLED = "as of agentbus realm init; a realm that is there already stays as it is"
@@ -63,7 +63,7 @@ def _interval(text: str) -> str:
 
 def execute(arguments: Namespace) -> int:
     """Runs the server, or prints its configuration."""
-    from agentbus.transports.embedded.config import render, server_folder
+    from agentbus.transports.embedded._config import render, server_folder
 
     from .. import _output as output
 
@@ -94,7 +94,7 @@ def execute(arguments: Namespace) -> int:
 def _free(websocket: int) -> int:
     """The websocket's port, which nobody uses; one of its own for 0. Raises `ServerFailed`."""
     from agentbus.errors import ServerFailed
-    from agentbus.transports.embedded.guardian import free_port, listen_once
+    from agentbus.transports.embedded._server_guardian import free_port, listen_once
 
     try:
         return listen_once("127.0.0.1", websocket) if websocket else free_port("127.0.0.1", 0)
@@ -104,7 +104,7 @@ def _free(websocket: int) -> int:
 
 
 def _options(arguments: Namespace) -> ServerOptions:
-    from agentbus.transports.embedded.config import ServerOptions
+    from agentbus.transports.embedded._config import ServerOptions
 
     given = {name: getattr(arguments, name) for name in ("max_payload", "sync_interval", "monitor_port")}
     given |= {"websocket_port": arguments.websocket, "websocket_origins": tuple(arguments.origin)}
@@ -113,7 +113,7 @@ def _options(arguments: Namespace) -> ServerOptions:
 
 async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> int:
     from agentbus.runtime._run import until_stopped
-    from agentbus.transports.embedded.foreground import serve
+    from agentbus.transports.embedded._foreground_server import serve
 
     async with serve(folder, host=arguments.host, port=arguments.port, options=options) as server:
         _tell(arguments, server)
@@ -122,7 +122,7 @@ async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> 
 
 
 def _tell(arguments: Namespace, server: ForegroundServer) -> None:
-    from agentbus.transports.embedded.config import server_folder
+    from agentbus.transports.embedded._config import server_folder
 
     from .. import _output as output
 

@@ -11,7 +11,7 @@ from ...errors import AgentBusError, SchemaMismatch
 from ...faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_LEFT, PEER_EVENT_KIND_SUSPECTED, PeerEvent
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
-from ...transports.transport import Subscription
+from ...transports._interface import Subscription
 from ._codec import (
     QUERY,
     REPORT,

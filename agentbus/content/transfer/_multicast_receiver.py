@@ -11,7 +11,7 @@ from ._congestion_window import Meter
 
 if TYPE_CHECKING:
     from ...messaging._bus import Bus
-    from ...transports.transport import Headers, Subscription
+    from ...transports._interface import Headers, Subscription
 
 MOST_HOLDERS = 64
 """Holders whose positions are remembered."""

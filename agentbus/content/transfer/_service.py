@@ -15,7 +15,7 @@ from ._provider import Teller
 from ._uploader import Holder
 
 if TYPE_CHECKING:
-    from ...transports.transport import Headers, Subscription
+    from ...transports._interface import Headers, Subscription
     from .._cid import Cid
     from ..store import BlockStore, Tree
 

@@ -15,7 +15,7 @@ from ...messaging._budget_references import Payment, Payments
 from ...messaging._bus import Bus
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
-from ...transports.transport import Subscription
+from ...transports._interface import Subscription
 from ._codec import CHANGE, AccountChanged, decode, decode_change, encode
 from ._keys import place_of
 from ._machine import allowed, grows

@@ -12,8 +12,8 @@ from ...messaging._budget_references import Payment
 from ...messaging._bus import Bus
 from ...messaging._serialization import Cause, sender_of
 from ...storage import Bucket
-from ...transports.stream_values import default
-from ...transports.transport import Transport
+from ...transports._interface import Transport
+from ...transports._stream_specs import default
 from ._account_server import Keeper
 from ._codec import decode_terms
 from ._keys import Place, place_of, terms_key

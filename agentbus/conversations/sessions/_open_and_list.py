@@ -10,8 +10,8 @@ from ...agents._context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, Unauthorized
 from ...messaging._bus import Bus
 from ...storage import Bucket, Delete
-from ...transports.stream_values import default
-from ...transports.transport import Transport
+from ...transports._interface import Transport
+from ...transports._stream_specs import default
 from .._chat_values import Said
 from ._attachments import remove_everywhere, watch_removals
 from ._codec import decode, decode_head

@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from ...agents._context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
-from ...transports.transport import Transport
+from ...transports._interface import Transport
 from .._chat_values import Offer
 from ._approvals import TURN, Turn
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode

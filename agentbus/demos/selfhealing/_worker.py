@@ -24,8 +24,8 @@ from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
 from agentbus.sharding import ShardJob
 from agentbus.sharding import local as shards
+from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
 from agentbus.transports.nats import NatsTransport
-from agentbus.transports.transport import Headers, LinkState, LinkWatcher, Stored
 
 from ._healing_rules import Rules
 from ._misbehavior import Mischief

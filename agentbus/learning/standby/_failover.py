@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Self
 from ..._subjects import check_name
 from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotConnected, StorageFailed, Unauthorized
 from ...storage import Bucket
-from ...transports.stream_values import default
+from ...transports._stream_specs import default
 from .._weights import Weights, pack
 from ..privacy._account import Account, latest
 from ._codec import encode

@@ -10,7 +10,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from ...errors import StorageFailed
-from ...transports.transport import Transport
+from ...transports._interface import Transport
 from ._bucket_layout import open_ledger
 from ._codec import read_record
 from ._config import EscrowConfig

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...storage import Bucket
-from ...transports.transport import Transport
+from ...transports._interface import Transport
 from ._codec import read_record
 from ._config import EscrowConfig
 from ._model import Record

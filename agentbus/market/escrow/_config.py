@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from ..._validation import settle_numbers
 from ...errors import ConfigurationError
 from ...storage.leases._config import LeaseConfig
-from ...transports.stream_values import MAX_BATCH, ONE, default
+from ...transports._stream_specs import MAX_BATCH, ONE, default
 
 ROOM = "host it with a greater max_bytes; in a realm of identities, also agentbus realm change --room LEDGER=SIZE"
 """The remedy for a full ledger."""

@@ -12,7 +12,7 @@ from hashlib import sha256
 from ...agents._context import Context
 from ...errors import AgentBusError, Conflict, said
 from ...storage import Bucket
-from ...transports.stream_values import default
+from ...transports._stream_specs import default
 from ._codec import KeptCall, decode_kept
 
 BUCKET = "checkpoints"

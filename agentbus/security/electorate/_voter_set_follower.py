@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from ...errors import AgentBusError, Unauthorized
 from ...observability._loggers import get_logger
-from ...transports.transport import Consumption, StoredMessage, Transport
+from ...transports._interface import Consumption, StoredMessage, Transport
 from ._voter_set_chain import Electorate
 
 RETRY_S = 2.0

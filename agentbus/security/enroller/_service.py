@@ -24,7 +24,7 @@ from ...agents._supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
 from ...messaging._durable_streams import DurableStreams, content_spec
 from ...messaging._stream_monitor import StreamWatch
-from ...transports.transport import StreamLimits
+from ...transports._interface import StreamLimits
 from .._credentials import read_secret
 from .._enrolment_signatures import Issuers
 from ..admission import Admission, AllOf, Challenge, quotas

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...messaging._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec
-from ...transports.stream_values import FOREVER, ONE, StreamLimits, StreamSpec, default
+from ...transports._stream_specs import FOREVER, ONE, StreamLimits, StreamSpec, default
 from ..electorate._voter_set_follower import epochs_stream
 from ..realm._permissions import bucket_of, leases_of
 from ..realm._state import RealmState

@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed
-from ...transports.embedded.binary import find_server
-from ...transports.embedded.guardian import free_port, listen_once
-from ...transports.nats.transport import Endpoint, NatsTransport
-from ...transports.transport import NO_RESPONDERS, Headers
+from ...transports._interface import NO_RESPONDERS, Headers
+from ...transports.embedded._server_binary import find_server
+from ...transports.embedded._server_guardian import free_port, listen_once
+from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, write_secret
 from .._keys import KeyPair
 from ._folder import RealmFolder

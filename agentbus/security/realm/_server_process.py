@@ -12,8 +12,8 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from ...errors import NotConnected, ServerFailed
-from ...transports.embedded.binary import find_server
-from ...transports.nats.transport import Endpoint, NatsTransport
+from ...transports.embedded._server_binary import find_server
+from ...transports.nats._transport import Endpoint, NatsTransport
 from .._tls import trusting
 from ._folder import RealmFolder
 from ._server_config import with_websocket

@@ -15,8 +15,8 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
-from ...transports.nats.transport import Endpoint, NatsTransport
-from ...transports.transport import Headers
+from ...transports._interface import Headers
+from ...transports.nats._transport import Endpoint, NatsTransport
 from .._keys import KeyPair, Kind
 from .._tls import trusting
 from ._folder import SYSTEM_S, RealmFolder

@@ -15,7 +15,7 @@ from ...agents._agent import Agent
 from ...agents._context import Context
 from ...agents._decorators import every, on_start, on_stop
 from ...errors import CheckpointInvalid, Conflict, NotConnected, StorageFailed
-from ...transports.stream_values import ONE, default
+from ...transports._stream_specs import ONE, default
 from .._bucket import Bucket
 from ._checkpoint_store import Checkpoints
 

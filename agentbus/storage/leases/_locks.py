@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
-from ...transports.stream_values import default
+from ...transports._stream_specs import default
 from .._bucket import Bucket
 from ._config import LeaseConfig
 from ._model import Holder

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
-from ...transports.stream_values import default
+from ...transports._stream_specs import default
 from .._bucket import Bucket
 from ._journal_writer import Journal, key_of
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .transport import EmbeddedTransport as EmbeddedTransport
+    from ._transport import EmbeddedTransport as EmbeddedTransport
 else:
     from ..._moved import served
 
-    __getattr__ = served(__name__, "agentbus.transports.embedded.transport", "ANYWHERE", "EmbeddedTransport")
+    __getattr__ = served(__name__, "agentbus.transports.embedded._transport", "ANYWHERE", "EmbeddedTransport")

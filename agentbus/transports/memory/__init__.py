@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
 if TYPE_CHECKING:
-    from .broker import MemoryBroker
-    from .link import Observer
-    from .transport import MemoryTransport
+    from ._broker import MemoryBroker
+    from ._connection import Observer
+    from ._transport import MemoryTransport
 else:
     from ..._moved import served
 
     __getattr__ = served(
         __name__,
-        "agentbus.transports.memory.transport",
+        "agentbus.transports.memory._transport",
         "HIGH_WATER",
         "RESOLUTION_S",
         "STORE_TRY_S",

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
 
 if TYPE_CHECKING:
-    from .endpoint import Endpoint
-    from .statistics import NatsStatistics
-    from .transport import NatsTransport
+    from ._endpoint import Endpoint
+    from ._statistics import NatsStatistics
+    from ._transport import NatsTransport
 else:
     from ..._moved import served
 
-    __getattr__ = served(__name__, "agentbus.transports.nats.transport", *__all__)
+    __getattr__ = served(__name__, "agentbus.transports.nats._transport", *__all__)

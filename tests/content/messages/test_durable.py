@@ -16,7 +16,7 @@ from agentbus._subjects import Subjects
 from agentbus.errors import Refused, StorageFull
 from agentbus.messaging._durable_streams import CONTENT_MARGIN_S, DurableStreams, content_spec
 from agentbus.transport import StreamLimits
-from agentbus.transports.transport import StoredMessage, Transport
+from agentbus.transports._interface import StoredMessage, Transport
 from tests.nats_server import NatsServer
 from tests.waiting import until
 

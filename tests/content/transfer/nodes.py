@@ -21,7 +21,7 @@ from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._port import Port
 from agentbus.transports import open_transport
-from agentbus.transports.transport import Headers, Transport
+from agentbus.transports._interface import Headers, Transport
 
 REALM = "hall"
 _epochs = itertools.count(1)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from agentbus import Node
 from agentbus.conversations.budgets import Budget
-from agentbus.transports.nats import transport  # noqa: F401 - before the forks
+from agentbus.transports.nats import _transport as transport  # noqa: F401 - before the forks
 
 from .world import Spender, spend
 

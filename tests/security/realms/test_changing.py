@@ -21,7 +21,7 @@ from agentbus.security.realm._layout_changes import beside, without
 from agentbus.security.realm._permissions import Layout, permissions
 from agentbus.security.realm._server_updates import delete_data, push
 from agentbus.storage import Bucket
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 from tests.cli.commands import agentbus
 from tests.nats_server import NatsServer, free_port
 from tests.transports.nats_world import until

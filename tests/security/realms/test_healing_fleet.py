@@ -16,7 +16,7 @@ from agentbus.peers import PeerId, Standing
 from agentbus.security import Identity
 from agentbus.sharding import Journal, ShardJob, collect
 from agentbus.sharding import local as shards
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.nats._transport import NatsTransport
 from tests.sharding.world import Chain, batches, plain_loop
 from tests.transports.nats_world import until
 

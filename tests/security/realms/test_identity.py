@@ -18,8 +18,8 @@ from agentbus.security import Credentials, Identity, KeyPair, RealmFile
 from agentbus.security._enrolment_renewal import RenewalConfig
 from agentbus.security.realm._server_updates import push
 from agentbus.storage import Bucket, CheckpointedAgent
-from agentbus.transports.memory.transport import MemoryBroker, MemoryTransport
-from agentbus.transports.nats.transport import NatsTransport
+from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
+from agentbus.transports.nats._transport import NatsTransport
 from tests.transports.nats_world import until
 
 from .world import World

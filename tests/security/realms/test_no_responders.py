@@ -9,7 +9,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import NoResponders
-from agentbus.transports.transport import NO_RESPONDERS
+from agentbus.transports._interface import NO_RESPONDERS
 from tests.transports.nats_world import until
 
 from .world import World

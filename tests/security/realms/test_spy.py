@@ -15,8 +15,8 @@ from agentbus import Agent, Node, on, rpc
 from agentbus.agents._context import Context
 from agentbus.errors import Refused, Unauthorized
 from agentbus.storage import Bucket
-from agentbus.transports.nats.transport import NatsTransport
-from agentbus.transports.transport import Headers
+from agentbus.transports._interface import Headers
+from agentbus.transports.nats._transport import NatsTransport
 from tests.transports.nats_world import until
 
 from .test_renewal import joined

@@ -12,8 +12,8 @@ import pytest
 from agentbus import Node
 from agentbus.errors import StorageFailed
 from agentbus.security.enroller._service import CONTENT_S, TICK_S, Enroller
-from agentbus.transports.memory.transport import MemoryTransport
-from agentbus.transports.transport import StreamSpec
+from agentbus.transports._interface import StreamSpec
+from agentbus.transports.memory._transport import MemoryTransport
 from tests.virtual_loop import run_virtually
 
 from .world import World

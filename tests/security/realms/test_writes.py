@@ -19,7 +19,7 @@ from agentbus.security.realm._folder import create
 from agentbus.security.realm._permissions import Layout
 from agentbus.sharding import Journal, Outcome, collect
 from agentbus.storage import Bucket
-from agentbus.transports.transport import StreamLimits, Transport
+from agentbus.transports._interface import StreamLimits, Transport
 from tests.sharding.world import CONFIG, JOB, Chain, batches, plain_loop
 from tests.waiting import until
 

@@ -1,0 +1,115 @@
+"""The followers of a stream in memory: their positions, and the messages under way.
+
+Pure: time is an argument, in seconds of the loop. Invariants: `arrived` grows, one message at a time, each the next one
+of the stream that the filters match; missing messages are sent again after `RESEND_S`, from the first missing
+one. No message is looked at twice, but to send it again. Reference: JetStream's ordered consumers (NATS ADR-17).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from .._interface import StoredMessage
+from .._store_validation import own_headers
+from ._connection import Link
+from ._stream import Entry, MemoryStream
+
+RESEND_S = 1.0
+"""Seconds after which missing messages are sent again."""
+WINDOW = 256
+"""Messages under way to one follower, and sent to it in one turn of the event loop."""
+
+
+@dataclass(frozen=True, slots=True)
+class Told:
+    """A message on its way. `before`: the sequence of the one it follows on."""
+
+    following: Following
+    message: StoredMessage
+    before: int
+
+
+class Following:
+    """One running follower. Its user stops it with this object."""
+
+    def __init__(
+        self,
+        link: Link,
+        stream: MemoryStream,
+        filters: tuple[str, ...],
+        receiver: Callable[[StoredMessage], None],
+        after: int | None,
+        all_of_them: dict[Following, None],
+    ) -> None:
+        self.link = link
+        self.receiver = receiver
+        self.deadline: float | None = None
+        self._stream = stream
+        self._filters = filters
+        self._newest_up_to = stream.last_sequence if after is None else 0
+        self._arrived = self._sent = self._looked = after or 0
+        self._under_way = 0
+        self._all = all_of_them
+
+    @property
+    def behind(self) -> bool:
+        """Whether there is more to look at, and room for it."""
+        return self in self._all and self._looked < self._stream.last_sequence and self._under_way < WINDOW
+
+    def stop(self) -> None:
+        """See `Consumption.stop`."""
+        self._all.pop(self, None)
+
+    def arrived(self, told: Told) -> bool:
+        """Whether a message that came is the next one; then it counts as received."""
+        if self not in self._all or not self.link.up or told.before != self._arrived:
+            return False
+        self._arrived = told.message.sequence
+        self._under_way -= 1
+        self.deadline = None if self._arrived == self._sent else self.deadline
+        return True
+
+    def wait(self, now: float) -> None:
+        """It can't be reached: postpones the messages that are due."""
+        if self.deadline is not None and self.deadline <= now:
+            self.deadline = now + RESEND_S
+
+    def dispatch(self, now: float) -> Iterator[Told]:
+        """The messages to send now, or again: at most `WINDOW` of them."""
+        if self.deadline is not None and self.deadline <= now:
+            self._sent, self._under_way, self.deadline = self._arrived, 0, None
+            self._looked = self._arrived
+        self._stream.prune(now)
+        end, room = self._stream.last_sequence, WINDOW - self._under_way
+        if self._looked >= end:
+            return
+        for entry in self._stream.since(self._filters, self._looked):
+            if not room or self not in self._all:
+                return
+            self._looked = entry.sequence
+            if entry.sequence <= self._newest_up_to and entry.sequence != self._stream.last_of(entry.subject):
+                continue
+            before, self._sent = self._sent, entry.sequence
+            room -= 1
+            self._under_way += 1
+            self.deadline = now + RESEND_S
+            message = message_of(entry)
+            assert message is not None
+            yield Told(self, message, before)
+        self._looked = end
+
+
+def message_of(entry: Entry | None) -> StoredMessage | None:
+    """An entry as its readers see it."""
+    return (
+        None
+        if entry is None
+        else StoredMessage(
+            subject=entry.subject,
+            body=entry.body,
+            headers=own_headers(entry.headers),
+            sequence=entry.sequence,
+            time_s=entry.stored_at,
+        )
+    )

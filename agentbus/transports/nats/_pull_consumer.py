@@ -1,0 +1,408 @@
+"""Consumes a stream by a durable pull consumer that stays consumed: across reconnects, leaders and deletion.
+
+Invariants: unsettled and requested deliveries together never exceed `max_in_flight`. (A delivery older than
+``ack_wait_s`` is not counted, because the server delivers it again.) While deliveries are requested, the server sends
+heartbeats. If one is missing, they are requested again through a new subject, so that earlier ones can't arrive beside
+them. Deliveries after `stop` are returned to the server at once.
+
+Reference: NATS ADR-9 (heartbeats), ADR-13 (pull consumers), ADR-15 (acknowledgement subjects).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import re
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ...errors import AgentBusError, NotConnected, StorageFailed
+from .._interface import ConsumerSpec, Headers, Job, Subscription
+from ._api_requests import ACK, Wire
+from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream, nanoseconds
+
+HEARTBEAT_S = 2.0
+TICK_S = 1.0
+"""Seconds between two checks for missing or old deliveries."""
+EXPIRES_S = 20.0
+"""Seconds after which a request for jobs ends and is repeated."""
+REPAIR_S = 5.0
+"""Seconds that one attempt to make the consumer again may take."""
+LONGEST_PAUSE_S = 2.0
+IN_FLIGHT_BYTES = 64 << 20
+"""Bytes of jobs that may be under way or held."""
+UNKNOWN_BYTES = 1 << 20
+"""The assumed size of a job before the first has come."""
+UNSENT = 65536
+"""Settlements that are kept while there is no link."""
+
+MAX_WAITING = 16_384
+"""Requests for jobs of one consumer that may wait at the server: one for each member of a fleet."""
+
+_BATCH_LIMIT = re.compile(r"MaxRequestBatch of (\d+)")
+_NAK, _TERM, _PROGRESS = b"-NAK", b"+TERM", b"+WPI"
+
+
+class NatsJob:
+    """One delivery. See `agentbus.transport.Job`; `stored_at`: see `identity_of`."""
+
+    __slots__ = ("_owner", "_reply", "_settled", "attempt", "body", "headers", "sequence", "stored_at", "subject")
+
+    def __init__(self, owner: NatsConsumption, subject: str, body: bytes, headers: Headers | None, reply: str) -> None:
+        self.subject = subject
+        self.body = body
+        self.headers = headers
+        self._reply = reply
+        self._owner = owner
+        self._settled = False
+        self.sequence, self.attempt, self.stored_at = acknowledgement(reply)
+
+    def ack(self) -> None:
+        if not self._settled:
+            self._settled = True
+            self._owner.acknowledge(self, self._reply)
+
+    def retry(self, delay_s: float = 0.0) -> None:
+        self._settle(b'-NAK {"delay": %d}' % nanoseconds(delay_s) if delay_s > 0 else _NAK)
+
+    def discard(self) -> None:
+        self._settle(_TERM)
+
+    def progress(self) -> None:
+        if not self._settled:
+            self._owner.prolong(self, self._reply)
+
+    def _settle(self, word: bytes) -> None:
+        if not self._settled:
+            self._settled = True
+            self._owner.settle(self, self._reply, word)
+
+
+def acknowledgement(reply: str) -> tuple[int, int, int]:
+    """Reads an acknowledgement subject: the number in the stream, the number of the delivery, and the time at which the
+    message was stored, in nanoseconds.
+
+    ``$JS.ACK.stream.consumer.attempt.sequence.delivery.time.pending`` has 9 tokens; with a domain and an account's hash
+    after ``ACK``, and perhaps a random token at the end, it has 11 or more.
+    """
+    tokens = reply.split(".")
+    at = 4 if len(tokens) < 11 else 6
+    return int(tokens[at + 1]), int(tokens[at]), int(tokens[at + 3])
+
+
+class NatsConsumption:
+    """A running consumer. See `agentbus.transport.Consumption`."""
+
+    __slots__ = (
+        "_ack_wait_s",
+        "_acknowledged",
+        "_asked",
+        "_begun",
+        "_due",
+        "_ended",
+        "_generation",
+        "_heard_at",
+        "_inbox",
+        "_interest",
+        "_large",
+        "_largest",
+        "_loop",
+        "_pulls",
+        "_receiver",
+        "_repairing",
+        "_rng",
+        "_size",
+        "_stopped",
+        "_stream",
+        "_timer",
+        "_turn_open",
+        "_unsent",
+        "_unsettled",
+        "_wire",
+        "spec",
+    )
+
+    def __init__(
+        self,
+        stream: JetStream,
+        spec: ConsumerSpec,
+        receiver: Callable[[Job], None],
+        *,
+        number: int,
+        rng: random.Random,
+        ended: Callable[[NatsConsumption], object],
+    ) -> None:
+        self.spec = spec
+        self._stream = stream
+        self._wire: Wire = stream.wire
+        self._receiver = receiver
+        self._rng = rng
+        self._ended = ended
+        self._loop = asyncio.get_running_loop()
+        self._begun = False
+        self._stopped = False
+        self._turn_open = False
+        self._acknowledged: list[str] = []  # after the first of this turn
+        self._unsettled: dict[NatsJob, float] = {}
+        self._unsent: dict[str, bytes] = {}
+        self._asked = 0
+        self._size = UNKNOWN_BYTES
+        self._ack_wait_s = spec.ack_wait_s
+        self._large = IN_FLIGHT_BYTES // max(1, spec.max_in_flight)  # a size of which there is no room for so many
+        self._largest = spec.max_in_flight
+        self._heard_at = 0.0
+        self._generation = 0
+        self._pulls = 0
+        self._inbox = f"{self._wire.inbox}.c{number}"
+        self._interest: Subscription | None = None
+        self._repairing: asyncio.Task[None] | None = None
+        self._due = self._loop.time() + TICK_S
+        self._timer = self._loop.call_at(self._due, self._tick)
+
+    async def ensure(self, deadline: float) -> None:
+        """Makes the consumer, or checks the one that is there. Raises `StorageFailed`, `NotConnected`."""
+        spec = self.spec
+        call = f"{spec.stream}.{spec.name}"
+        what = f"consumer {spec.name!r} of stream {spec.stream!r} could not be made"
+        wanted = _configuration(spec)
+        made = {**wanted, "max_waiting": MAX_WAITING}
+        request: dict[str, Any] = {"stream_name": spec.stream, "config": made, "action": "create"}
+
+        # Step 1: create it, and its stream if that was deleted.
+        try:
+            await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
+            return
+        except ApiError as error:
+            if error.number == STREAM_MISSING:
+                if not await self._stream.make_again(spec.stream, deadline):
+                    raise StorageFailed(f"{what}: no such stream; make it with ensure_stream first") from None
+                await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
+                return
+            if error.number not in CONSUMER_EXISTS:
+                raise
+
+        # Step 2: it exists with other settings. Other filters mean another purpose. Its position would then say nothing
+        # about the events that this worker has handled.
+        found = (await self._stream.api(f"CONSUMER.INFO.{call}", {}, what, deadline))["config"]
+        filters = found.get("filter_subjects") or [found[key] for key in ("filter_subject",) if found.get(key)]
+        if set(filters) != set(spec.filters):
+            raise StorageFailed(
+                f"consumer {spec.name!r} of stream {spec.stream!r} hears {sorted(filters)}, "
+                f"not {sorted(spec.filters)}: use another name, or delete it if its position may be lost"
+            )
+
+        # Step 3: change the other settings.
+        if found.get("filter_subject"):
+            del wanted["filter_subjects"]  # in the existing form: a server takes one of the two
+        request = {"stream_name": spec.stream, "config": {**found, **wanted}, "action": "update"}
+        if request["config"] != found:
+            await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
+
+    # pulling
+
+    def begin(self) -> None:
+        """Begins to ask for jobs."""
+        self._begun = True
+        self.resume()
+
+    def resume(self) -> None:
+        """Begins again with a new subject and new requests. Does nothing before `begin`."""
+        if self._stopped or not self._begun:
+            return
+        # First what could not be sent without a link, since the server may deliver those jobs again at any time.
+        unsent, self._unsent = self._unsent, {}
+        for reply, word in unsent.items():
+            self._wire.settle(reply, word)
+        # Then a new subject: answers to the earlier requests must not count for the new ones.
+        self._retire()
+        self._generation += 1
+        self._interest = self._wire.subscribe(f"{self._inbox}.{self._generation}.*", self._receive)
+        self._asked = 0
+        self._heard_at = self._loop.time()
+        self._pull()
+
+    def _pull(self) -> None:
+        most = max(1, min(self.spec.max_in_flight, IN_FLIGHT_BYTES // self._size))
+        credit = most - len(self._unsettled) - self._asked
+        # Not a request for each job: only for half of all places at once, or when nothing is requested.
+        if credit <= 0 or (self._asked and credit * 2 < most):
+            return
+        credit = min(credit, self._largest)
+        if self._stopped or not self._begun or self._repairing is not None or not self._wire.connected:
+            return
+        self._pulls += 1
+        request = {
+            "batch": credit,
+            "expires": nanoseconds(EXPIRES_S),
+            "idle_heartbeat": nanoseconds(HEARTBEAT_S),
+        }
+        subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.spec.stream}.{self.spec.name}"
+        try:
+            self._wire.send(subject, json.dumps(request).encode(), f"{self._inbox}.{self._generation}.{self._pulls}")
+        except AgentBusError:
+            return  # no link: `resume` comes with the next one
+        if not self._asked:
+            self._heard_at = self._loop.time()
+        self._asked += credit
+
+    def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        now = self._heard_at = self._loop.time()
+        if headers is not None and "Status" in headers and subject.startswith(self._inbox):
+            self._status(headers)
+            return
+        if self._asked:
+            self._asked -= 1
+        size, lately = len(body), self._size * 7 // 8
+        self._size = size if size > lately else lately or 1  # of a large one lately, so that a few do not fill memory
+        job = NatsJob(self, subject, body, headers, reply)
+        self._unsettled[job] = now + self._ack_wait_s
+        try:
+            self._receiver(job)
+        finally:
+            # An arrival makes no place by itself: only if nothing is requested, or large jobs have become rare.
+            if not self._asked or self._size > self._large:
+                self._pull()
+
+    def _status(self, headers: Headers) -> None:
+        status, text = headers["Status"], headers.get("Description", "")
+        if status == "100":  # a heartbeat
+            return
+        if status in ("404", "408"):  # a request has ended; the header counts the jobs that did not come
+            rest = headers.get("Nats-Pending-Messages", "")
+            self._asked = max(0, self._asked - int(rest)) if rest.isdigit() else 0
+            self._pull()
+        elif limit := _BATCH_LIMIT.search(text):
+            self._largest = int(limit[1])
+            self._asked = 0
+            self._pull()
+        elif "MaxWaiting" in text:
+            self._asked = 0  # so many others wait that none of them has too much to do: asks again at the next tick
+        else:
+            self._repair(f"{status} {text or 'it has no leader now, or is gone'}")
+
+    def _tick(self) -> None:
+        now = self._loop.time()
+        late = now - self._due
+        self._due = now + TICK_S
+        self._timer = self._loop.call_at(self._due, self._tick)
+        # The server delivers these again, perhaps to others, so they take no place here any more. The oldest come
+        # first.
+        while self._unsettled:
+            job, until = next(iter(self._unsettled.items()))
+            if until > now:
+                break
+            del self._unsettled[job]
+        # After a late tick, heartbeats may still wait to be read.
+        if self._asked and late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S and self._wire.connected:
+            self._wire.note("heartbeats_missed", f"consumer {self.spec.name!r}: two heartbeats missed; asking anew")
+            self.resume()
+        else:
+            self._pull()
+
+    # repairing
+
+    def _repair(self, why: str) -> None:
+        """Makes the consumer if it is missing, in a task of its own, then begins again."""
+        if self._stopped or self._repairing is not None:
+            return
+        self._asked = 0
+        self._wire.note("consumer", f"consumer {self.spec.name!r} of {self.spec.stream!r} was interrupted: {why}")
+        name = f"nats-consumer:{self.spec.name}"
+        self._repairing = self._loop.create_task(self._repaired(why), name=name)
+
+    async def _repaired(self, why: str) -> None:
+        pause = 0.1
+        while True:
+            await asyncio.sleep(self._rng.uniform(0.0, pause))
+            pause = min(2 * pause, LONGEST_PAUSE_S)
+            try:
+                await self.ensure(self._loop.time() + REPAIR_S)
+                break
+            except NotConnected:
+                continue
+            except Exception as error:
+                self._wire.note("consumer", f"{error} (after: {why})", error=error)
+        self._repairing = None
+        self.resume()
+
+    # settling
+
+    def acknowledge(self, job: NatsJob, reply: str) -> None:
+        """Like `settle`, by an acknowledgement. All but the first of a turn of the loop share a write."""
+        if not self._turn_open:
+            self.settle(job, reply, ACK)
+            return
+        self._unsettled.pop(job, None)
+        self._acknowledged.append(reply)
+
+    def settle(self, job: NatsJob, reply: str, word: bytes) -> None:
+        """Settles a delivery at the server; without a link at the next one."""
+        self._unsettled.pop(job, None)
+        if not self._wire.settle(reply, word):
+            self._keep((reply,), word)
+        if not self._turn_open:
+            self._turn_open = True
+            self._loop.call_soon(self._end_turn)
+
+    def _keep(self, replies: Sequence[str], word: bytes) -> None:
+        """Keeps settlements for the next link."""
+        self._unsent.update(dict.fromkeys(replies[: max(0, UNSENT - len(self._unsent))], word))
+
+    def _end_turn(self) -> None:
+        """One request for all that was settled within a turn of the loop."""
+        self._turn_open = False
+        replies, self._acknowledged = self._acknowledged, []
+        if replies and not self._wire.acknowledge(replies):
+            self._keep(replies, ACK)
+        self._pull()
+
+    def prolong(self, job: NatsJob, reply: str) -> None:
+        """Starts the job's ``ack_wait_s`` again."""
+        self._wire.settle(reply, _PROGRESS)
+        self._unsettled.pop(job, None)
+        self._unsettled[job] = self._loop.time() + self.spec.ack_wait_s
+
+    # the end
+
+    def stop(self) -> None:
+        """See `Consumption.stop`."""
+        if self._stopped:
+            return
+        self._stopped = True
+        self._timer.cancel()
+        self._retire()
+        if self._repairing is not None:
+            self._repairing.cancel()
+        self._ended(self)
+
+    async def finish(self) -> None:
+        """Stops, and waits for the task of a repair to end."""
+        self.stop()
+        if self._repairing is not None:
+            await asyncio.wait((self._repairing,), timeout=1.0)
+
+    def _retire(self) -> None:
+        if self._interest is not None:
+            self._wire.retire(self._interest, self._refuse)
+            self._interest = None
+
+    def _refuse(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        """Returns deliveries that were under way when the consumer stopped, so that another member gets them at
+        once."""
+        if not subject.startswith(self._inbox):
+            self._wire.settle(reply, _NAK)
+
+
+def _configuration(spec: ConsumerSpec) -> dict[str, Any]:
+    return {
+        "durable_name": spec.name,
+        "name": spec.name,
+        "deliver_policy": "all",
+        "replay_policy": "instant",
+        "ack_policy": "explicit",
+        "ack_wait": nanoseconds(spec.ack_wait_s),
+        "max_deliver": -1,
+        "max_ack_pending": -1,
+        "filter_subjects": list(spec.filters),
+    }

@@ -1,0 +1,487 @@
+"""The transport over NATS: live messages by core NATS, durable ones by JetStream.
+
+A link is one connection, and is replaced, never repaired. This module holds the state that outlives links. `reconnect`
+keeps a link up, `handshake` opens it with nats-py, `link` reads, writes and monitors it, `wire` has the protocol, and
+`interests` the subscriptions. Durable messages are handled by `jetstream` and its users `storing`, `bursts`, `reading`,
+`consumer` and `follower`.
+
+Invariants: nothing is buffered without a link; all subscriptions are restored before `connected` is true; reconnecting
+never ends before `close`; after `close` no task, timer or socket is left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import ssl
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from ..._subjects import check_name, check_subject
+from ...errors import Closed, NotConnected, StorageFailed, Unauthorized
+from ...observability._loggers import get_logger
+from .._interface import (
+    ConsumerSpec,
+    Consumption,
+    Headers,
+    Job,
+    LinkState,
+    LinkWatcher,
+    Position,
+    Receiver,
+    Stored,
+    StoredMessage,
+    StreamSpec,
+    StreamState,
+    Subscription,
+    Together,
+    Write,
+)
+from ._api_requests import ACK, Question
+from ._connection import too_large
+from ._endpoint import Endpoint, servers
+from ._jetstream import JetStream
+from ._ordered_consumer import NatsFollowing
+from ._permission_errors import Denials
+from ._protocol import Interest, checked_subject, encode_headers
+from ._pull_consumer import NatsConsumption
+from ._reconnect import Supervisor
+from ._statistics import FaultLog, NatsStatistics
+from ._stream_messages import Reading
+from ._stream_publisher import Storing
+from ._subscriptions import Interests, NatsSubscription
+
+__all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
+
+_LAST_ACKNOWLEDGED = b" %d\r\n%b\r\n" % (len(ACK), ACK)
+_ACKNOWLEDGED = f"{_LAST_ACKNOWLEDGED.decode()}PUB "
+"""What stands between two subjects of acknowledgements."""
+_HEADS = 8192
+"""Subjects whose check is remembered; when there are more, all are forgotten."""
+
+
+class NatsTransport:
+    """`agentbus.transport.Transport` over NATS.
+
+    Args:
+        url: see `Endpoint`, also for the credentials and for TLS.
+        name: the name of this connection, which the server's monitoring shows; also a token of the inbox.
+        resolve: returns the endpoint before every attempt to connect, so that new credentials and addresses are used.
+            By default the given values.
+        inbox_prefix: the beginning of this connection's own subjects; a random token follows. The user needs the
+            permission to subscribe to ``{inbox_prefix}.>``. Default ``_INBOX.{name}``.
+        restricted: whether the broker allows only the operations of a role. Callers get `Unauthorized` for refused
+            ones.
+        makes_streams: whether this connection may make streams. If not, `ensure_stream` does nothing, and the server
+            itself deletes the consumers of followers.
+        rng: random numbers for jitter.
+
+    Raises:
+        ConfigurationError: the URL, the name or the prefix is invalid.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        *,
+        name: str = "agentbus",
+        user: str = "",
+        password: str = "",
+        token: str = "",
+        creds_file: str = "",
+        nkey_seed: str = "",
+        tls: ssl.SSLContext | None = None,
+        tls_first: bool = False,
+        tls_hostname: str = "",
+        inbox_prefix: str = "",
+        resolve: Callable[[], Awaitable[Endpoint]] | None = None,
+        restricted: bool = False,
+        makes_streams: bool = True,
+        rng: random.Random | None = None,
+    ) -> None:
+        given = Endpoint(
+            url=url,
+            user=user,
+            password=password,
+            token=token,
+            creds_file=creds_file,
+            nkey_seed=nkey_seed,
+            tls=tls,
+            tls_first=tls_first,
+            tls_hostname=tls_hostname,
+        )
+        self._url = ",".join(server.url for server in servers(given))
+        prefix = check_subject(inbox_prefix or f"_INBOX.{check_name(name, 'connection name')}", what="inbox prefix")
+        self.inbox = f"{prefix}.{secrets.token_hex(8)}"
+        self._rng = rng or random.Random()
+        log = get_logger("agentbus.nats", connection=name)
+        self._faults = FaultLog(log)
+        self._interests = Interests()
+        self._heads: dict[str, bytes] = {}
+        self._denials = Denials(self._interests, self._receiver_failed)
+        self._restricted = restricted
+        self.makes_streams = makes_streams
+        self._sent = 0
+        self._dropped = 0
+        self._consumptions: dict[NatsConsumption | NatsFollowing, None] = {}
+        self._consumers = 0
+        self._links = Supervisor(
+            given,
+            name=name,
+            interests=self._interests,
+            resolve=resolve,
+            rng=self._rng,
+            faults=self._faults,
+            log=log,
+            up=self._link_up,
+            down=self._link_down,
+            denials=self._denials if restricted else None,
+        )
+        self._links.sent = lambda: self._sent
+        self._stream = JetStream(self)
+        self._storing = Storing(self._stream)
+        self._reading = Reading(self._stream)
+
+    # what it is
+
+    @property
+    def url(self) -> str:
+        """See `Transport.url`."""
+        return self._url
+
+    @property
+    def state(self) -> LinkState:
+        """Where the link stands."""
+        return self._links.state
+
+    @property
+    def connected(self) -> bool:
+        """See `Transport.connected`."""
+        return self._links.link is not None
+
+    @property
+    def refusal(self) -> Unauthorized | None:
+        """Why there is no link, where the broker refuses this identity; None otherwise."""
+        error = None if self.connected else self._links.no_link()
+        return error if isinstance(error, Unauthorized) else None
+
+    @property
+    def congested(self) -> bool:
+        """See `Transport.congested`."""
+        link = self._links.link
+        return link is not None and link.congested
+
+    @property
+    def max_payload(self) -> int:
+        """See `Transport.max_payload`. Before the first link: NATS's default of 1 MiB."""
+        return self._links.max_payload
+
+    @property
+    def unconfirmed(self) -> int:
+        """See `Confirming.unconfirmed`."""
+        return self._links.unconfirmed
+
+    def count_by(self, sent: Callable[[], int]) -> None:
+        """See `Confirming.count_by`."""
+        self._links.count_by(sent)
+
+    def statistics(self) -> NatsStatistics:
+        """The counts so far."""
+        links, link = self._links, self._links.link
+        return NatsStatistics(
+            sent=self._sent,
+            received=links.messages + (link.reader.messages if link else 0),
+            bytes_sent=links.written + (link.written if link else 0),
+            bytes_received=links.octets + (link.reader.octets if link else 0),
+            reconnects=max(0, links.links - 1),
+            dropped_settlements=self._dropped,
+            receiver_errors=self._faults.counts.get("receiver", 0),
+            errors=dict(self._faults.counts),
+            last_error=self._faults.last,
+            rtt_s=link.rtt_s if link else 0.0,
+        )
+
+    # the link
+
+    async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
+        """See `Transport.connect`. Tries until the time is over, unless trying again cannot help."""
+        await self._links.connect(timeout_s, watcher)
+
+    async def until_connected(self, deadline: float) -> None:
+        """Returns when there is a link. Raises `NotConnected` at `deadline` (the loop's time), and `Closed`."""
+        await self._links.until_connected(deadline)
+
+    async def renew(self, *, timeout_s: float = 5.0) -> None:
+        """Reconnects with the present credentials of `resolve`, before it leaves the old link. No message is lost or
+        comes twice, except answers that take more than 10 s longer.
+
+        Raises:
+            NotConnected, Unauthorized: there is no second link. The present one stays as it is.
+        """
+        await self._links.renew(timeout_s)
+
+    async def close(self, *, timeout_s: float = 1.0) -> None:
+        """See `Transport.close`."""
+        if self._links.state is LinkState.CLOSED:
+            return
+        self._links.stop_sending()
+        consumptions = list(self._consumptions)
+        for consumption in consumptions:
+            consumption.stop()
+        self._interests.close()
+        self._stream.close()
+        try:
+            for consumption in consumptions:
+                await consumption.finish()
+        finally:
+            await self._links.close(timeout_s)
+            self._interests.table.clear()
+
+    def _link_up(self) -> None:
+        for consumption in list(self._consumptions):
+            consumption.resume()
+
+    def _link_down(self) -> None:
+        self._stream.lose()
+
+    # live messages
+
+    def send(self, subject: str, body: bytes, reply: str = "", headers: Headers | None = None) -> None:
+        """See `Transport.send`. Raises `SubjectError` and, for headers, `ConfigurationError` as well."""
+        link = self._links.link
+        if link is None:
+            raise self._links.no_link()
+        if link.congested:
+            link.check_room()
+        if self._restricted:
+            if reply:
+                self._denials.asked(subject, reply)
+            link = self._links.way(subject, link)
+        head = self._heads.get(subject) or self._head(subject)
+        size = len(body)
+        answer = b"%b " % checked_subject(reply) if reply else b""
+        limit = self._links.max_payload
+        if headers:
+            block = encode_headers(headers)
+            size += len(block)
+            if size > limit:
+                raise too_large(size, limit, subject)
+            link.post(b"H%b%b%d %d\r\n%b%b\r\n" % (head, answer, len(block), size, block, body))
+        else:
+            if size > limit:
+                raise too_large(size, limit, subject)
+            link.post(b"%b%b%d\r\n%b\r\n" % (head, answer, size, body))
+        self._sent += 1
+
+    def ask(self, questions: Sequence[Question]) -> None:
+        """See `Wire.ask`."""
+        link = self._links.link
+        if link is None:
+            raise self._links.no_link()
+        if link.congested:
+            link.check_room()
+        heads, limit, lines = self._heads, self._links.max_payload, list[bytes]()
+        for subject, body, reply, block in questions:
+            if self._restricted:
+                self._denials.asked(subject, reply)
+            head = heads.get(subject) or self._head(subject)
+            size = len(block) + len(body)
+            if size > limit:
+                raise too_large(size, limit, subject)
+            lines.append(b"H%b%b %d %d\r\n%b%b\r\n" % (head, reply.encode(), len(block), size, block, body))
+        link.post(b"".join(lines))
+        self._sent += len(lines)
+
+    def hold(self) -> None:
+        """See `Transport.hold`."""
+        link = self._links.link
+        if link is not None:
+            link.hold()
+
+    async def writable(self, *, timeout_s: float = 5.0) -> None:
+        """See `Transport.writable`."""
+        link = self._links.link
+        if link is None:
+            raise self._links.no_link()
+        await link.writable(timeout_s)
+
+    async def flush(self, *, timeout_s: float = 5.0) -> None:
+        """See `Transport.flush`."""
+        await asyncio.sleep(0)  # at the end of this turn, the acknowledgements of jobs are written
+        link = self._links.link
+        if link is None:
+            raise self._links.no_link()
+        try:
+            async with asyncio.timeout(timeout_s):
+                await link.ping()
+        except TimeoutError:
+            raise NotConnected(f"{link.where} did not answer within {timeout_s:g} s: is it overloaded?") from None
+        if self._links.overfull:
+            said, self._links.overfull = self._links.overfull, ""
+            remedy = "host fewer agents here, or raise max_subscriptions of its account"
+            raise Unauthorized(f"{link.where} takes no more subscriptions ({said}): {remedy}")
+        if self._restricted:
+            self._denials.check()
+
+    def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Subscription:
+        """See `Transport.subscribe`."""
+        if self._links.state is LinkState.CLOSED:
+            raise Closed("the transport has been closed")
+        return self._interests.add(subject, receiver, queue)
+
+    def retire(self, subscription: Subscription, refuse: Receiver) -> None:
+        """Unsubscribes; messages that were under way by then go to `refuse`."""
+        assert isinstance(subscription, NatsSubscription)
+        self._interests.retire(subscription.number, refuse)
+
+    # durable messages
+
+    async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
+        """See `Transport.ensure_stream`. Nothing where others make the streams."""
+        if not self.makes_streams:
+            return
+        await self._stream.ensure_stream(spec, timeout_s)
+
+    async def store(
+        self,
+        subject: str,
+        body: bytes,
+        *,
+        message_id: str,
+        headers: Headers | None = None,
+        expected: int | None = None,
+        among: str = "",
+        ttl_s: float | None = None,
+        timeout_s: float = 5.0,
+    ) -> Stored:
+        """See `Transport.store`."""
+        if not headers and expected is None and ttl_s is None and not among:
+            return await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
+        return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
+
+    def together(self, subject: str) -> Together | None:
+        """See `Gathering.together`. A subclass with a `store` of its own gets each message there."""
+        return self._stream.bursts_to(subject) if type(self).store is NatsTransport.store else None
+
+    async def store_all(
+        self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
+    ) -> tuple[Stored, ...]:
+        """See `Transport.store_all`."""
+        return await self._storing.store_all(writes, message_id, timeout_s)
+
+    async def last(self, stream: str, subject: str, *, timeout_s: float = 5.0) -> StoredMessage | None:
+        """See `Transport.last`."""
+        return await self._reading.last(stream, subject, timeout_s)
+
+    async def after(self, stream: str, subject: str, sequence: int, *, timeout_s: float = 5.0) -> StoredMessage | None:
+        """See `Transport.after`."""
+        return await self._reading.after(stream, subject, sequence, timeout_s)
+
+    async def subjects(self, stream: str, pattern: str, *, timeout_s: float = 5.0) -> Mapping[str, int]:
+        """See `Transport.subjects`."""
+        return await self._reading.subjects(stream, pattern, timeout_s)
+
+    async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
+        """See `Transport.purge`."""
+        return await self._reading.purge(stream, subject, before, timeout_s)
+
+    async def stream_state(self, stream: str, *, timeout_s: float = 5.0) -> StreamState:
+        """See `Inspecting.stream_state`."""
+        return await self._stream.state(stream, asyncio.get_running_loop().time() + timeout_s)
+
+    async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:
+        """See `Inspecting.consumer_position`."""
+        return await self._stream.position(stream, consumer, asyncio.get_running_loop().time() + timeout_s)
+
+    async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
+        """See `Inspecting.delete_message`."""
+        return await self._reading.delete(stream, sequence, timeout_s)
+
+    async def follow(
+        self,
+        stream: str,
+        filters: Sequence[str],
+        receiver: Callable[[StoredMessage], None],
+        *,
+        after: int | None = None,
+        timeout_s: float = 5.0,
+    ) -> Consumption:
+        """See `Transport.follow`."""
+        self._consumers += 1
+        following = NatsFollowing(
+            self._stream,
+            stream,
+            tuple(filters),
+            receiver,
+            after,
+            number=self._consumers,
+            rng=self._rng,
+            ended=lambda ended: self._consumptions.pop(ended, None),
+        )
+        self._consumptions[following] = None
+        try:
+            await following.begin(asyncio.get_running_loop().time() + timeout_s)
+        except NotConnected as error:
+            following.stop()
+            raise StorageFailed(f"stream {stream!r} could not be followed in {timeout_s:g} s: {error}") from None
+        except BaseException:
+            following.stop()
+            raise
+        return following
+
+    async def consume(
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+    ) -> Consumption:
+        """See `Transport.consume`."""
+        self._consumers += 1
+        consumption = NatsConsumption(
+            self._stream,
+            spec,
+            receiver,
+            number=self._consumers,
+            rng=self._rng,
+            ended=lambda ended: self._consumptions.pop(ended, None),
+        )
+        self._consumptions[consumption] = None
+        try:
+            await consumption.ensure(asyncio.get_running_loop().time() + timeout_s)
+        except BaseException:
+            consumption.stop()
+            raise
+        consumption.begin()
+        return consumption
+
+    def settle(self, subject: str, word: bytes) -> bool:
+        """Sends a job's settlement to the subject that came with it; false, and counted, when there is no link."""
+        link = self._interests.link
+        if link is None or not link.alive:
+            self._dropped += 1
+            return False
+        link.post(b"PUB %b %d\r\n%b\r\n" % (subject.encode(), len(word), word))
+        self._sent += 1
+        return True
+
+    def acknowledge(self, subjects: Sequence[str]) -> bool:
+        """Like `settle` for each, by an acknowledgement."""
+        link = self._interests.link
+        if link is None or not link.alive:
+            self._dropped += len(subjects)
+            return False
+        link.post(b"PUB %b%b" % (_ACKNOWLEDGED.join(subjects).encode(), _LAST_ACKNOWLEDGED))
+        self._sent += len(subjects)
+        return True
+
+    def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
+        """Counts and logs a fault."""
+        self._faults.note(kind, text, error=error)
+
+    def _receiver_failed(self, interest: Interest, error: Exception) -> None:
+        self._links.receiver_failed(interest, error)
+
+    def _head(self, subject: str) -> bytes:
+        """``PUB subject`` and a blank, checked once and remembered."""
+        head = b"PUB %b " % checked_subject(subject)
+        if len(self._heads) >= _HEADS:
+            self._heads.clear()
+        self._heads[subject] = head
+        return head
