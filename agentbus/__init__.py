@@ -103,50 +103,51 @@ if not TYPE_CHECKING:  # a checker that saw these would believe that every name 
             "with a newer one, by `python3.13 -m venv .venv` say"
         )
 
+    from agentbus._lazy import lazy_exports
     from agentbus._moved import install
 
     install()
 
-    _MODULES = {
-        "agents.agent": ("Agent",),
-        "agents.answers": ("Answer", "Answers"),
-        "bidding.awards": ("lowest_bid", "second_price"),
-        "agents.behaviors": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
-        "messaging.gathering": ("Replies", "Reply"),
-        "agents.context": ("Context", "Delivery"),
-        "declared._from_dict": ("from_dict",),
-        "declared._to_dict": ("to_dict",),
-        "declared.fields": ("Time", "field"),
-        "declared.message": ("Message",),
-        "errors": (
-            "AgentBusError",
-            "AllFailed",
-            "Busy",
-            "DeadlineExceeded",
-            "HandlerFailed",
-            "NoBids",
-            "NoResponders",
-            "NotConnected",
-            "Refused",
-            "TooFewReplies",
-        ),
-        "runtime.node": ("Node",),
-        "peers": ("Peer", "PeerId", "PeerView"),
-        "agents.policies": ("competitive", "cooperative", "hybrid"),
-        "runtime.running": ("run",),
-        "agents.specs": ("Backoff", "Endpoint"),
-        "transports.stream_values": ("StreamLimits",),
-        "agents.supervision": ("Supervision",),
-    }
-    _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
+    _export = lazy_exports(
+        __name__,
+        {
+            "agentbus.agents._agent": ("Agent",),
+            "agentbus.agents._behavior_specs": ("Backoff", "Endpoint"),
+            "agentbus.agents._bidding_policies": ("competitive", "cooperative", "hybrid"),
+            "agentbus.agents._context": ("Context", "Delivery"),
+            "agentbus.agents._decorators": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
+            "agentbus.agents._streamed_replies": ("Answer", "Answers"),
+            "agentbus.agents._supervision": ("Supervision",),
+            "agentbus.bidding._award_rules": ("lowest_bid", "second_price"),
+            "agentbus.declared._field_options": ("Time", "field"),
+            "agentbus.declared._from_dict": ("from_dict",),
+            "agentbus.declared._message": ("Message",),
+            "agentbus.declared._to_dict": ("to_dict",),
+            "agentbus.errors": (
+                "AgentBusError",
+                "AllFailed",
+                "Busy",
+                "DeadlineExceeded",
+                "HandlerFailed",
+                "NoBids",
+                "NoResponders",
+                "NotConnected",
+                "Refused",
+                "TooFewReplies",
+            ),
+            "agentbus.messaging._gather_call": ("Replies", "Reply"),
+            "agentbus.peers": ("Peer", "PeerId", "PeerView"),
+            "agentbus.runtime._node": ("Node",),
+            "agentbus.runtime._run": ("run",),
+            "agentbus.transports._stream_specs": ("StreamLimits",),
+        },
+    )
 
     def __getattr__(name):
         from importlib import import_module
 
-        if name in _MODULE_OF:
-            value = getattr(import_module(f"{__name__}.{_MODULE_OF[name]}"), name)
-            globals()[name] = value
-            return value
+        if name in __all__:
+            return _export(name)
         if not name.startswith("_"):
             module = f"{__name__}.{name}"
             try:

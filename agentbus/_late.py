@@ -1,4 +1,5 @@
-"""Types that annotations name, but that a plain node does not import: `late.Deal` is `agentbus.bidding._job_results.Deal`.
+"""Types that annotations name, but that a plain node does not import: `late.Deal` is
+`agentbus.bidding._job_results.Deal`.
 
 Validators and containers for dependency injection read type hints at run time. Then, and not before, the module of a
 type is imported.

@@ -16,6 +16,8 @@ from typing import Any, Protocol, runtime_checkable
 from . import _late as late
 from .errors import AgentBusError, DefinitionError, said
 
+__all__ = ["ApprovalDesk", "KeepingDesk", "Question", "Settle", "two_of"]
+
 TWO_OF = "two_of"
 
 

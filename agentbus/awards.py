@@ -1,3 +1,6 @@
-"""`agentbus.bidding._award_rules`, by its short path."""
+"""Award rules, which choose the winner of a job and its price."""
 
+# ruff: noqa: F405
 from .bidding._award_rules import *  # noqa: F403
+
+__all__ = ["AwardRule", "Bid", "Ranked", "best", "every", "lowest_bid", "lowest_bids", "second_price"]

@@ -18,6 +18,8 @@ import time
 from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager, suppress
 
+__all__ = ["short_pauses"]
+
 LONG_S = 0.005
 """Seconds of processor time after which the objects that a full collection has left are set aside."""
 GENERATIONS = 1

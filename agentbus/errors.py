@@ -72,6 +72,57 @@ else:
             return kind
 
 
+__all__ = [
+    "AgentBusError",
+    "AgentExists",
+    "AgentNotFound",
+    "AgentStopped",
+    "AllFailed",
+    "AnswerBroken",
+    "AnswerCutOff",
+    "AnswerFiltered",
+    "BoardFull",
+    "BudgetExceeded",
+    "Busy",
+    "CheckpointInvalid",
+    "Closed",
+    "ConfigurationError",
+    "Conflict",
+    "ConnectionFailed",
+    "ContentFailed",
+    "ContentInvalid",
+    "ContentNotFound",
+    "ContentStoreFull",
+    "DeadlineExceeded",
+    "DefinitionError",
+    "EscrowRefused",
+    "HandlerFailed",
+    "HopLimitExceeded",
+    "InvalidBid",
+    "LedgerInvalid",
+    "ModelFailed",
+    "ModelRefused",
+    "ModelUnavailable",
+    "NoBids",
+    "NoResponders",
+    "NotConnected",
+    "NotRecorded",
+    "NotSharing",
+    "NotYetTrusted",
+    "PayloadTooLarge",
+    "Refused",
+    "RequestFailed",
+    "SchemaMismatch",
+    "ServerFailed",
+    "StorageFailed",
+    "StorageFull",
+    "SubjectError",
+    "TooFewReplies",
+    "Unauthorized",
+    "UnknownScheme",
+]
+
+
 ENDING = (KeyboardInterrupt, SystemExit, GeneratorExit)
 """What ends the program, or a generator: all else that an application's code raises is a failure of that code, a
 `CancelledError` that it found in another task, too."""

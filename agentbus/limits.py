@@ -18,6 +18,8 @@ from typing import Protocol, runtime_checkable
 
 from .errors import ConfigurationError
 
+__all__ = ["Limits", "Rate", "Watcher"]
+
 Principal = Hashable
 """Who sends: the public key that signed, as bytes; where frames are not signed, the name that they claim, as text."""
 

@@ -1,3 +1,23 @@
-"""`agentbus.bidding._contract_net`, by its short path."""
+"""The contract net protocol as a state machine."""
 
+# ruff: noqa: F405
 from .bidding._contract_net import *  # noqa: F403
+
+__all__ = [
+    "Accept",
+    "Cancel",
+    "Declined",
+    "Ended",
+    "Fell",
+    "Heard",
+    "Lost",
+    "Negotiation",
+    "Nobody",
+    "Performed",
+    "Proposed",
+    "Reject",
+    "Terms",
+    "Tick",
+    "Withdrawn",
+    "invalid",
+]

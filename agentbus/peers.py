@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Protocol, runtime_checkable
 
+__all__ = ["Electorate", "Peer", "PeerId", "PeerProvider", "PeerView", "Standing", "StandingView"]
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class PeerId:

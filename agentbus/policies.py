@@ -1,3 +1,18 @@
-"""`agentbus.agents._bidding_policies`, by its short path."""
+"""Bidding policies: cooperative, competitive and hybrid."""
 
+# ruff: noqa: F405
 from .agents._bidding_policies import *  # noqa: F403
+
+__all__ = [
+    "Decision",
+    "Past",
+    "Policy",
+    "PolicyState",
+    "Strategy",
+    "adaptive",
+    "competitive",
+    "cooperative",
+    "hybrid",
+    "reluctance",
+    "truthful",
+]

@@ -1,3 +1,33 @@
-"""`agentbus.transports._interface`, by its short path."""
+"""The interface between agentbus and a broker."""
 
+# ruff: noqa: F405
 from .transports._interface import *  # noqa: F403
+
+__all__ = [
+    "Confirming",
+    "ConsumerSpec",
+    "Consumption",
+    "Denial",
+    "FrameGuard",
+    "Headers",
+    "Inspecting",
+    "Job",
+    "JobView",
+    "LinkState",
+    "LinkWatcher",
+    "MAX_BATCH",
+    "NO_RESPONDERS",
+    "Opened",
+    "Position",
+    "Receiver",
+    "Repeated",
+    "Stored",
+    "StoredMessage",
+    "StreamLimits",
+    "StreamSpec",
+    "StreamState",
+    "Subscription",
+    "Transport",
+    "TransportFactory",
+    "Write",
+]

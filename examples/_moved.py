@@ -6,13 +6,11 @@ A module is the same object under both paths, and ``python -m`` runs it under bo
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
-from importlib.abc import InspectLoader
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 from types import CodeType, ModuleType
 
-from agentbus._moved import Finder
+from agentbus._moved import Finder, program
 
 DEMOS = ("shuttle", "selfhealing", "secured")
 
@@ -21,7 +19,7 @@ class Demos(Finder):
     """Finds the demos by their former paths."""
 
     @staticmethod
-    def find_spec(name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
+    def find_spec(name: str, path: object = None, target: ModuleType | None = None) -> ModuleSpec | None:
         """See `importlib.abc.MetaPathFinder`."""
         found = _present(name)
         if found is None:
@@ -30,10 +28,9 @@ class Demos(Finder):
         return ModuleSpec(name, Demos, origin=found.name, is_package=is_package)  # pyright: ignore[reportArgumentType]
 
     @staticmethod
-    def get_code(name: str) -> CodeType | None:
+    def get_code(name: str) -> CodeType:
         """The program that ``python -m`` runs."""
-        found = _present(name)
-        return found.loader.get_code(found.name) if found and isinstance(found.loader, InspectLoader) else None
+        return program(name.replace("examples.", "agentbus.demos.", 1))
 
 
 def _present(name: str) -> ModuleSpec | None:

@@ -13,7 +13,7 @@ from typing import Any
 from rich.console import Console
 
 from agentbus import AgentBusError
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 
 from .charts import page
 

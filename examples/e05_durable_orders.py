@@ -17,7 +17,7 @@ import sys
 from contextlib import suppress
 
 from agentbus import Agent, Context, Node, on
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 
 from .orders.v1.orders_pb2 import Begun, Done, Order
 

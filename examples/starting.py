@@ -7,7 +7,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Coroutine
 
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 
 
 def parse_url(module: str) -> str | None:

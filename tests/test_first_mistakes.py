@@ -50,26 +50,6 @@ HERE = {**{name: getattr(agentbus, name) for name in agentbus.__all__}, "Ask": A
 STRING = "google.protobuf.wrappers_pb2.StringValue"
 
 
-@pytest.mark.parametrize(
-    ("line", "text"),
-    [
-        ("from agentbus import rcp", "cannot import name 'rcp' from 'agentbus': did you mean 'rpc'?"),
-        ("from agentbus import Agents", "did you mean 'Agent'?"),
-        ("from agentbus import transprot", "did you mean 'transport'?"),
-        ("from agentbus.agent import Agents", "did you mean 'Agent'?"),
-        ("from agentbus.testing import Simulatoin", "did you mean 'Simulation'?"),
-        ("import agentbus.agnt", "No module named 'agentbus.agnt': did you mean 'agent'?"),
-        ("from agentbus import Simulation", "write `from agentbus.testing import Simulation`"),
-        ("from agentbus import Closed", "write `from agentbus.errors import Closed`"),
-        ("from agentbus import StringValue", "write `from google.protobuf.wrappers_pb2 import StringValue`"),
-        ("from agentbus import xylophone", "cannot import name 'xylophone' from 'agentbus'"),
-    ],
-)
-def test_an_import(line: str, text: str) -> None:
-    with pytest.raises(ImportError, match=re.escape(text)):
-        exec(line)
-
-
 def test_who_only_looks_whether_something_is_there_learns_that_it_is_not() -> None:
     assert find_spec("agentbus.agnt") is None
     assert not hasattr(sys.modules["agentbus"], "rcp")

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 
 
 class AgentView(Protocol):
-    """An agent that runs on a node, for its contexts, workers, bidders and subscriptions. `runtime._agent_runner` and its
+    """An agent that runs on a node, for its contexts, workers, bidders and subscriptions.
+    `runtime._agent_runner` and its
     `agent_host` implement it.
 
     Attributes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ._codec import EstimateRequest
 from ._config import AggregationConfig, lan, local, wan
 from ._histogram_bins import Absolute, Bins, Relative
 from ._machine import Aggregation
@@ -17,6 +18,7 @@ __all__ = [
     "Aggregator",
     "Bins",
     "Estimate",
+    "EstimateRequest",
     "Relative",
     "Rounds",
     "Summary",

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+from ._codec import BoardStatusRequest
 from ._config import BlackboardConfig, lan, local, wan
 from ._crdt import Board, Note, Stamp, Tally, Value
 from ._machine import Gossip
@@ -20,6 +21,7 @@ __all__ = [
     "Blackboard",
     "BlackboardConfig",
     "Board",
+    "BoardStatusRequest",
     "Gossip",
     "Note",
     "Seat",

@@ -120,10 +120,10 @@ def parse(words: Sequence[str]) -> tuple[Callable[[Namespace], int], Namespace]:
             raise UsageError(f"there is no command {name!r}{hint}")
         _words().parse_args(words)
         raise UsageError("which command? See agentbus --help")
-    command, rest = import_module(f"agentbus.cli.commands.{name}"), words[1:]
+    command, rest = import_module(f"agentbus.cli.commands._{name}"), words[1:]
     if rest and rest[0] in getattr(command, "MORE", ()):
         name, rest = f"{name} {rest[0]}", rest[1:]
-        command = import_module(f"agentbus.cli.commands.{name.replace(' ', '_')}")
+        command = import_module(f"agentbus.cli.commands._{name.replace(' ', '_')}")
     description = command.__doc__ or name
     summary, _, more = description.strip().partition("\n")
     parser = ArgumentParser(prog=f"agentbus {name}", description=" ".join([summary, *more.split()]), allow_abbrev=False)

@@ -6,7 +6,7 @@ blocks on the disk, `transfer` moves them between nodes. `files`, `folders` and 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ..wire.v1.content_pb2 import Blob
@@ -14,23 +14,18 @@ if TYPE_CHECKING:
     from ._reader import Reader
     from ._service import Content
     from .store import Verification
+else:
+    from .._lazy import lazy_exports
+
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "agentbus.wire.v1.content_pb2": ("Blob",),
+            "agentbus.content._folder_listing": ("Entry",),
+            "agentbus.content._reader": ("Reader",),
+            "agentbus.content._service": ("Content",),
+            "agentbus.content.store": ("Verification",),
+        },
+    )
 
 __all__ = ["Blob", "Content", "Entry", "Reader", "Verification"]
-
-MODULES = {
-    "Blob": "agentbus.wire.v1.content_pb2",
-    "Content": "agentbus.content._service",
-    "Entry": "agentbus.content._folder_listing",
-    "Reader": "agentbus.content._reader",
-    "Verification": "agentbus.content.store",
-}
-
-if not TYPE_CHECKING:  # a checker that saw this would believe that every name exists
-
-    def __getattr__(name: str) -> Any:
-        """Imports a name when it is first used: `cid` and others need none of them."""
-        from importlib import import_module
-
-        if name not in MODULES:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module(MODULES[name]), name)

@@ -26,6 +26,7 @@ from ._codec import Ask, Attachment, Part
 from ._model_agent import Model
 from ._remote_errors import AnswerInvalid
 from .budgets import Budget, BudgetWarning, declare
+from .models._scripted_server import Fault, ScriptedServer
 from .sessions import Overflow, Session, SessionFull, SessionLost, delete_session, list_sessions, session
 from .tools import tool, wanted
 
@@ -36,10 +37,12 @@ __all__ = [
     "Budget",
     "BudgetWarning",
     "Call",
+    "Fault",
     "Model",
     "Overflow",
     "Part",
     "Said",
+    "ScriptedServer",
     "Session",
     "SessionFull",
     "SessionLost",

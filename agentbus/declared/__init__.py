@@ -15,13 +15,10 @@ if TYPE_CHECKING:
     from ._field_options import Time, field
     from ._message import Message
 else:
-    from .._moved import served
+    from .._lazy import lazy_exports
 
-    _fields = served(__name__, "agentbus.declared._field_options", "Time", "field")
-    _messages = served(__name__, "agentbus.declared._message", "Message")
-
-    def __getattr__(name: str) -> object:
-        return (_messages if name == "Message" else _fields)(name)
-
+    __getattr__ = lazy_exports(
+        __name__, {"agentbus.declared._field_options": ("Time", "field"), "agentbus.declared._message": ("Message",)}
+    )
 
 __all__ = ["Message", "Time", "field"]

@@ -8,3 +8,6 @@
 
 NUMPY = "the demos compute with numpy: pip install 'agentbus-network[demo]'"
 """The error without numpy."""
+
+
+__all__: list[str] = []

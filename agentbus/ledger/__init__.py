@@ -16,9 +16,10 @@ from ._download import download
 from ._folder_store import Folder
 from ._log import Log
 from ._machine import Evidence, Outcome
+from ._merkle import leaf_hash, verify_inclusion
 from ._model import Keep, Kind, Record
 from ._reader import Finding, Reader
-from ._recording_rules import Rule, Rules
+from ._recording_rules import DEFAULT, Rule, Rules
 from ._service import Ledger
 from ._signed_checkpoints import Checkpoint, Note, is_fork, open_checkpoint
 from ._signers import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
@@ -29,6 +30,7 @@ from ._witness import Witness
 __all__ = [
     "COSIGNATURE",
     "Checkpoint",
+    "DEFAULT",
     "Ed25519",
     "Evidence",
     "Finding",
@@ -53,7 +55,9 @@ __all__ = [
     "Witness",
     "download",
     "is_fork",
+    "leaf_hash",
     "open_checkpoint",
     "read_record",
     "verify",
+    "verify_inclusion",
 ]

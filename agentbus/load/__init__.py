@@ -23,3 +23,6 @@ try:
     import hdrh as _  # noqa: F401  # pyright: ignore[reportMissingTypeStubs]
 except ModuleNotFoundError:
     raise ConfigurationError("load tests need hdrhistogram: pip install 'agentbus-network[load]'") from None
+
+
+__all__: list[str] = []

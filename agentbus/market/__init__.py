@@ -18,6 +18,8 @@ from __future__ import annotations
 
 from ._assignment_auction import Assigned, AssignmentAuctioneer, AssignmentBidder, Call, Offer, assign
 from ._bundle_auction import Beliefs, BundleAgent, Claim, Tell
+from ._bundle_simulation import Rounds
+from ._codec import Value, decode, encode
 from ._commit_reveal import CommitReveal, commitment
 from ._double_auction import Cancel, Cancelled, DoubleAuction, Rests, Trade, Why
 from ._dutch_auction import DutchAuction
@@ -79,6 +81,7 @@ __all__ = [
     "Rests",
     "Reveal",
     "RevealNow",
+    "Rounds",
     "SealedAuction",
     "Side",
     "Standing",
@@ -86,10 +89,13 @@ __all__ = [
     "Tick",
     "Ticks",
     "Trade",
+    "Value",
     "Why",
     "assign",
     "audit",
     "commitment",
+    "decode",
+    "encode",
     "expected_gain",
     "first_price",
     "second_price",

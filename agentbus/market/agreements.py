@@ -25,6 +25,24 @@ from ..errors import ConfigurationError
 from ._model import MAX_BIDDERS, Reason, Refusal, Tick, checked, wrong_amount
 from .escrow._model import Command, Dispute, Hold, Refund, Resolve, Settle, is_name
 
+__all__ = [
+    "Acceptance",
+    "Agreement",
+    "AgreementEffect",
+    "AgreementEvent",
+    "AgreementState",
+    "Approval",
+    "Contest",
+    "Demand",
+    "Escrowed",
+    "Instruct",
+    "Moved",
+    "Offer",
+    "Paid",
+    "Ruling",
+    "Usage",
+]
+
 HEARD_S = 5.0
 """The longest delay of a report on its way to the other parties, seconds."""
 GRACE_S = 60.0

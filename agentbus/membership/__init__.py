@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from ._config import MembershipConfig, lan, local, wan
 from ._machine import Swim
+from ._model import Broadcast, Send
 from ._service import Membership
 
-__all__ = ["Membership", "MembershipConfig", "Swim", "lan", "local", "wan"]
+__all__ = ["Broadcast", "Membership", "MembershipConfig", "Send", "Swim", "lan", "local", "wan"]

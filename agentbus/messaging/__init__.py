@@ -2,3 +2,5 @@
 
 It knows nothing of agents and of bidding. What they keep for each node hangs on `bus.Bus.shared`.
 """
+
+__all__: list[str] = []

@@ -1,1 +1,14 @@
-"""Logs, counters and tracebacks."""
+"""Logs, counters and tracebacks. A program can call `configure` to log in the format of ``agentbus run``."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # ``agentbus --help`` does not wait for the import of `typing`.
+
+if TYPE_CHECKING:
+    from ._log_setup import configure
+else:
+    from .._lazy import lazy_exports
+
+    __getattr__ = lazy_exports(__name__, {"agentbus.observability._log_setup": ("configure",)})
+
+__all__ = ["configure"]

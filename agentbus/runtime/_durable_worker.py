@@ -8,7 +8,8 @@ What happens to a delivery::
     it can't be read          it becomes a dead letter at once
     it raises `Superseded`    nothing: another member has got the event meanwhile, and settles it
 
-`messaging._retry_policy` decides what counts as an attempt, and when there is no further one. A process that dies settles
+`messaging._retry_policy` decides what counts as an attempt, and when there is no further one. A process that
+dies settles
 nothing, so its events are delivered again. While an event waits or is handled here, the worker reports progress to the
 stream, so that no other member gets it.
 

@@ -19,6 +19,7 @@ except ModuleNotFoundError as error:
     raise MissingPackage(error) from None
 
 from ._credentials import Credentials, RealmFile
+from ._enrolment_renewal import RenewalConfig
 from ._enrolment_signatures import Issuers, signed_enrolment, verified_enrolment
 from ._frame_guard import Guard, GuardCounters
 from ._identity import Identity
@@ -35,6 +36,7 @@ __all__ = [
     "KeyPair",
     "Kind",
     "RealmFile",
+    "RenewalConfig",
     "key_of",
     "public_nkey",
     "signed_enrolment",

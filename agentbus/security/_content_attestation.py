@@ -32,7 +32,8 @@ class Attester:
         self._realm = realm
 
     def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
-        """Whether the node that a statement names has signed it: a `Check` of `agentbus.content.provenance._signed_statements`.
+        """Whether the node that a statement names has signed it: a `Check` of
+        `agentbus.content.provenance._signed_statements`.
         Its enrolment had to be valid at the time that the statement gives."""
         when_s = origin.made_us / 1e6
         former = {key: role for key, (role, until_s) in self._former.items() if when_s < until_s}

@@ -25,6 +25,27 @@ from typing import Literal, NamedTuple, Protocol
 from ..errors import ConfigurationError
 from ._keys import KEY_BYTES, KeyPair, verified
 
+__all__ = [
+    "Admission",
+    "Admitted",
+    "AllOf",
+    "Application",
+    "Challenge",
+    "Decision",
+    "Declined",
+    "Probation",
+    "Puzzle",
+    "Quorum",
+    "Quota",
+    "RealmKey",
+    "Voucher",
+    "join_proof",
+    "quotas",
+    "solve",
+    "vouch",
+    "vouching",
+]
+
 VOUCHER = b"agentbus voucher v2\0"
 JOIN = b"agentbus join v1\0"
 PUZZLE = b"agentbus puzzle v1\0"

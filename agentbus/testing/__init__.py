@@ -11,7 +11,6 @@ Names are imported when they are first used.
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -31,6 +30,31 @@ if TYPE_CHECKING:
     from ._simulated_nodes import NodeOptions
     from ._simulation import Simulation
     from ._virtual_time import VirtualTimeLoop
+else:
+    from .._lazy import lazy_exports
+
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "agentbus.testing._cluster": ("Cluster",),
+            "agentbus.testing._conformance": ("CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "check_transport"),
+            "agentbus.testing._errors": (
+                "BackgroundFailed",
+                "NotSimulated",
+                "SimulationDeadlock",
+                "SimulationFailed",
+                "SimulationStalled",
+                "SimulationTimeout",
+                "TasksLeft",
+            ),
+            "agentbus.testing._event_log": ("Event", "EventLog"),
+            "agentbus.testing._realm_cluster": ("RealmCluster",),
+            "agentbus.testing._simulated_nodes": ("NodeOptions",),
+            "agentbus.testing._simulation": ("Simulation",),
+            "agentbus.testing._virtual_time": ("VirtualTimeLoop",),
+            "importlib": ("import_module",),
+        },
+    )
 
 __all__ = [
     "BackgroundFailed",
@@ -53,36 +77,3 @@ __all__ = [
     "VirtualTimeLoop",
     "check_transport",
 ]
-
-_HOMES = {
-    "cluster": ("Cluster",),
-    "conformance": ("BrokerControl", "CHECKS", "Check", "OUTAGE_CHECKS", "check_transport"),
-    "event_log": ("Event", "EventLog"),
-    "failures": (
-        "BackgroundFailed",
-        "NotSimulated",
-        "SimulationDeadlock",
-        "SimulationFailed",
-        "SimulationStalled",
-        "SimulationTimeout",
-        "TasksLeft",
-    ),
-    "members": ("NodeOptions",),
-    "realm_cluster": ("RealmCluster",),
-    "simulation": ("Simulation",),
-    "virtual_time": ("VirtualTimeLoop",),
-}
-_HOME_OF = {name: module for module, names in _HOMES.items() for name in names}
-
-
-def __getattr__(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is None:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = getattr(import_module(f"{__name__}.{home}"), name)
-    globals()[name] = value
-    return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})

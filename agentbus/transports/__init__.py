@@ -54,3 +54,6 @@ def open_transport(url: str | None, *, name: str) -> Transport:
             shown = f"{scheme}://..." if separator else url.rpartition("@")[2]  # without a possible password
             hint = "" if separator else f": did you mean nats://{'USER:PASSWORD@' if '@' in url else ''}{shown}?"
             raise UnknownScheme(f"{shown!r}: no transport of that scheme: use one of {', '.join(SCHEMES)}{hint}")
+
+
+__all__ = ["open_transport"]

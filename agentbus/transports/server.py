@@ -1,3 +1,6 @@
-"""`agentbus.transports.embedded._server`, by its short path."""
+"""The embedded nats-server."""
 
+# ruff: noqa: F405
 from .embedded._server import *  # noqa: F403
+
+__all__ = ["EmbeddedServer", "ServerAddress", "ServerOptions", "acquire", "acquire_url"]

@@ -1,3 +1,19 @@
-"""`agentbus.transports.embedded._server_guardian`, by its short path."""
+"""The process that owns the embedded nats-server."""
 
+# ruff: noqa: F405
 from .embedded._server_guardian import *  # noqa: F403
+
+__all__ = [
+    "Guardian",
+    "GuardianError",
+    "die_with_parent",
+    "free_port",
+    "last_port",
+    "launch",
+    "listen_once",
+    "log_tail",
+    "main",
+    "reachable",
+    "try_lock",
+    "write_private",
+]

@@ -18,7 +18,7 @@ from rich.console import Console
 
 import examples.compute
 from agentbus import AgentBusError
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 
 from .buyer import PATIENCE_S
 from .cast import UNITS

@@ -12,8 +12,7 @@ from random import Random
 from agentbus import Agent, Context, on, on_start, rpc
 from agentbus.awards import Bid, best
 from agentbus.errors import EscrowRefused
-from agentbus.market import EscrowClient, Refusal, Tick, expected_gain
-from agentbus.market._codec import Value, decode, encode
+from agentbus.market import EscrowClient, Refusal, Tick, Value, decode, encode, expected_gain
 from agentbus.market.agreements import (
     Acceptance,
     Agreement,

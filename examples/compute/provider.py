@@ -7,8 +7,7 @@ from collections.abc import Callable
 from random import Random
 
 from agentbus import Agent, Context, on, on_start
-from agentbus.market import EscrowClient, Tick
-from agentbus.market._codec import Value, decode, encode
+from agentbus.market import EscrowClient, Tick, Value, decode, encode
 from agentbus.market.agreements import Acceptance, Agreement, Demand, Escrowed, Offer, Paid, Usage
 from agentbus.wire.v1 import market_pb2 as words
 

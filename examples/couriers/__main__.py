@@ -19,7 +19,7 @@ from rich.console import Console
 
 import examples.couriers
 from agentbus import AgentBusError
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 from agentbus.testing import VirtualTimeLoop
 
 from .casts import casts

@@ -19,7 +19,7 @@ from rich.console import Console
 
 import examples.energy
 from agentbus import AgentBusError
-from agentbus.observability._log_setup import configure
+from agentbus.observability import configure
 
 from .auctioneer import PATIENCE_S
 from .books import EURO, Unbalanced

@@ -48,7 +48,7 @@ def test_help_imports_nothing_heavy(words: list[str]) -> None:
 
 def test_every_command_is_a_module_of_its_name() -> None:
     for name in COMMANDS:
-        module = importlib.import_module(f"agentbus.cli.commands.{name}")
+        module = importlib.import_module(f"agentbus.cli.commands._{name}")
         assert callable(module.configure)
         assert callable(module.execute)
         assert module.__doc__

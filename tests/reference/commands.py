@@ -36,7 +36,7 @@ USUAL = {"help", "json", "debug"}
 
 def parser(name: str) -> tuple[str, argparse.ArgumentParser]:
     """A command's description and its parser."""
-    command = import_module(f"agentbus.cli.commands.{name.replace(' ', '_')}")
+    command = import_module(f"agentbus.cli.commands._{name.replace(' ', '_')}")
     made = argparse.ArgumentParser(prog=f"agentbus {name}", allow_abbrev=False)
     command.configure(made)
     return command.__doc__ or name, made
@@ -131,7 +131,7 @@ def page() -> Iterator[str]:
             yield f"### agentbus {name} {verb}"
             yield text(cell(below.description or summary)).replace("\\|", "|")
             yield from arguments(below)
-        for more in getattr(import_module(f"agentbus.cli.commands.{name}"), "MORE", ()):
+        for more in getattr(import_module(f"agentbus.cli.commands._{name}"), "MORE", ()):
             description, made = parser(f"{name} {more}")
             yield f"### agentbus {name} {more}"
             yield text(description)

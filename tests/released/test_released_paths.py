@@ -11,12 +11,12 @@ import sys
 from pathlib import Path
 
 import pytest
+from agentbus.transports.transport import Transport
 
 import agentbus
 from agentbus._moved import MOVED
 from agentbus.transports.memory import MemoryTransport
 from agentbus.transports.nats import NatsTransport
-from agentbus.transports.transport import Transport
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

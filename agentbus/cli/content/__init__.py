@@ -4,3 +4,5 @@ They work on this user's store. What it lacks is fetched by a node that lives as
 
 Tables are plain on terminals, too: an address that is broken into several lines can't be copied.
 """
+
+__all__: list[str] = []

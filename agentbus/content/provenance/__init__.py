@@ -5,3 +5,5 @@ that other tools can read and verify it (`stated`). A reader gets a `Claim`: the
 linked by the addresses of inputs, which gives the tree of an artifact's sources and that of everything made from it
 (`lineage`).
 """
+
+__all__: list[str] = []

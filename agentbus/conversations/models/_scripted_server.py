@@ -39,7 +39,8 @@ class ScriptedServer:
     """Use it with ``async with``.
 
     Args:
-        script: answers as a function that is a model does (`agentbus.conversations.models._function_model`). It may yield a
+        script: answers as a function that is a model does (`agentbus.conversations.models._function_model`).
+        It may yield a
             `Fault` or a `Chunk`, too. By default a `Parrot`.
         port: 0 for any that is free.
         pause_s: seconds before each word.

@@ -9,3 +9,5 @@ broker that leads the streams, and cuts a third of them off. The answer must be 
 (the program that survives), `mischief` and `faults` (what goes wrong), `answer` and `ledger` (what is right), `outcome`
 (what is measured). The rest starts processes and draws pictures.
 """
+
+__all__: list[str] = []

@@ -16,3 +16,5 @@ By hand, in three shells that share one nats-server (an agent that joins later g
     agentbus run agentbus.demos.shuttle._detector:Detector --realm shuttle --name detector-1
     agentbus run agentbus.demos.shuttle._feeder:Feeder --realm shuttle
 """
+
+__all__: list[str] = []

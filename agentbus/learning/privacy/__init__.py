@@ -104,3 +104,6 @@ def client(kind: str, name: str) -> Client:
     if kind not in KINDS:
         raise ValueError(f"{kind!r} is no kind of privacy: use one of {', '.join(KINDS)}")
     return cast("Client", import_module(f"{__name__}.{kind}").client(name))
+
+
+__all__: list[str] = []

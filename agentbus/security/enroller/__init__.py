@@ -1,1 +1,14 @@
 """The enroller: an agent that enrolls newcomers in a realm, and renews enrolments."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._service import Enroller
+else:
+    from ..._lazy import lazy_exports
+
+    __getattr__ = lazy_exports(__name__, {"agentbus.security.enroller._service": ("Enroller",)})
+
+__all__ = ["Enroller"]

@@ -1,1 +1,25 @@
 """A realm: its operator's keys, its roles' permissions, and the files for its servers and members."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._folder import RealmFolder, create
+    from ._identity_issuer import Wanted
+    from ._permissions import Layout
+    from ._server_process import serve_realm
+else:
+    from ..._lazy import lazy_exports
+
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "agentbus.security.realm._folder": ("RealmFolder", "create"),
+            "agentbus.security.realm._identity_issuer": ("Wanted",),
+            "agentbus.security.realm._permissions": ("Layout",),
+            "agentbus.security.realm._server_process": ("serve_realm",),
+        },
+    )
+
+__all__ = ["Layout", "RealmFolder", "Wanted", "create", "serve_realm"]

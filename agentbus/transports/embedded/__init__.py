@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ._transport import EmbeddedTransport as EmbeddedTransport
+    from ._transport import EmbeddedTransport
 else:
-    from ..._moved import served
+    from ..._lazy import lazy_exports
 
-    __getattr__ = served(__name__, "agentbus.transports.embedded._transport", "ANYWHERE", "EmbeddedTransport")
+    __getattr__ = lazy_exports(__name__, {"agentbus.transports.embedded._transport": ("EmbeddedTransport", "ANYWHERE")})
+
+__all__ = ["EmbeddedTransport"]

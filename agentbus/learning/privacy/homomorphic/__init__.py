@@ -89,3 +89,6 @@ def _check_installed() -> None:
         raise ConfigurationError(
             f"homomorphic sums need {error.name}: pip install 'agentbus-network[homomorphic,security]'"
         ) from None
+
+
+__all__: list[str] = []

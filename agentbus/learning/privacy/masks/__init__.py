@@ -99,3 +99,6 @@ def _check_installed() -> None:
         import_module("cryptography")
     except ImportError:
         raise ConfigurationError("masks need cryptography: pip install 'agentbus-network[learning,security]'") from None
+
+
+__all__: list[str] = []
