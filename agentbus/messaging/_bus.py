@@ -17,14 +17,14 @@ from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from .._subjects import Subjects
 from ..errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauthorized
 from ..limits import Limits, Watcher
-from ..transports._interface import Confirming, FrameGuard, Headers, Receiver, Subscription, Transport
+from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._accepted_requests import PendingRequests
 from ._batching import Lane, joined
 from ._buffered_replies import LateAnswers
@@ -34,19 +34,14 @@ from ._deadline_queue import DeadlineQueue
 from ._decoder import Reading
 from ._first_heartbeat import Unsigned
 from ._frames import encode_one
-from ._handing import Handing, Take, handing, stays_equal
 from ._heartbeat_monitor import Lookout
 from ._inbound_message import Inbound, Listener
 from ._large_receive import Arrivals
 from ._large_send import Departures
-from ._near import Near
 from ._plain_clients import ForeignClients
 from ._reply_inbox import BROKER_ONLY, OwnInbox
 from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
 from ._subscription import Ear
-
-if TYPE_CHECKING:
-    from ._subscription import Find
 
 T = TypeVar("T")
 
@@ -97,7 +92,6 @@ class Bus:
         pending: the requests that this node has accepted and not answered yet.
         lookout: watches the agents that answer this node's calls.
         causes: what this node has sent lately, and what caused it.
-        near: sends to other agents of this process; None where all has to travel.
         closed: whether the node was stopped.
         settled: set when the node's first agents have started.
         on_answer: called with the sender of answers, while somebody wants to know.
@@ -137,8 +131,6 @@ class Bus:
         self.inbox = self.inbox_of(node, epoch)
         self.clock_us = clock_us
         self.guard = guard
-        self._handing: Handing | None = None
-        self.near: Near | None = None
         self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
         self.of_identities = False
         self.reply_end = ""
@@ -177,30 +169,10 @@ class Bus:
             self.transport.count_by(lambda: self.counters.messages_sent)
         if self.guard is not None:
             self.guard.begin(self.transport, realm=self.subjects.realm, node=self.node, clock_us=self.clock_us)
-        else:
-            self._handing = handing(self.transport)
-            self._set_near()
         heard = [self.subjects.inbox(self.node)]
         if self.of_identities:
             heard.append(heard[0] + BROKER_ONLY)
-        own = self.own_inbox
-        self._inbox_subscriptions = [self._subscribe(pattern, own.receive, own.take, self.near) for pattern in heard]
-
-    @property
-    def within_process(self) -> bool:
-        """Whether its messages stay in this process."""
-        return self._handing is not None
-
-    def _set_near(self) -> None:
-        if self._handing is None or self._sealed_takers or self.closed:
-            self.near = None
-        else:
-            self.near = Near(self, self._handing)
-
-    def _subscribe(self, pattern: str, receiver: Receiver, take: Take, near: object, queue: str = "") -> Subscription:
-        if self._handing is None:
-            return self.transport.subscribe(pattern, receiver, queue)
-        return self._handing.hear(pattern, receiver, queue, Frame, take, near)
+        self._inbox_subscriptions = [self.transport.subscribe(pattern, self.own_inbox.receive) for pattern in heard]
 
     def watch(self, watcher: Watcher | None) -> None:
         """Sets the watcher, which decides whose messages are accepted, and is notified of violations; None for none."""
@@ -232,7 +204,6 @@ class Bus:
             self.lookout.leave(call)
         self.end_turn()
         self.closed = True
-        self.near = None  # so that further requests fail, as no answer would come
         for traffic in (self.departures, self.arrivals):
             if traffic is not None:
                 traffic.close()
@@ -337,16 +308,8 @@ class Bus:
             self.calls.add(number, call)
             reply = f"{self.inbox}_{number}_1{self.reply_end}"
         try:
-            if self._handing is not None:
-                frame = Frame(*head, [payload])
-                if answer:
-                    frame.answers = (answer,)
-                else:
-                    frame.deadlines_ms, frame.asking = (deadline_ms,), lane.asking
-                self._handing.hand(subject, frame, len(payload), reply)
-            else:
-                body = encode_one(head, payload, deadline_ms, answer, lane.asking)
-                self.transport.send(subject, self._signed(body, subject, reply, lane.source), reply)
+            body = encode_one(head, payload, deadline_ms, answer, lane.asking)
+            self.transport.send(subject, self._signed(body, subject, reply, lane.source), reply)
         except (AgentBusError, ValueError, TypeError) as error:
             self._unsent(subject, error, calls, Frame(*head, [payload], answers=[answer] if answer else ()))
             return
@@ -377,12 +340,7 @@ class Bus:
                 else:
                     self.calls.add(number, call)
         try:
-            if self._handing is not None and stays_equal(frame):
-                for take in self._sealed_takers:
-                    take(subject, frame)
-                self._handing.hand(subject, frame, sum(map(len, frame.payloads)), reply)
-            else:
-                self.transport.send(subject, self.seal(subject, frame, reply), reply)
+            self.transport.send(subject, self.seal(subject, frame, reply), reply)
         except (AgentBusError, ValueError, TypeError) as raised:
             self._unsent(subject, raised, calls, frame)
             return
@@ -445,29 +403,23 @@ class Bus:
         """Calls `take` with each complete frame and its subject, just before it is sent. The returned function ends
         that. `take` must neither wait, nor raise, nor change the frame."""
         self._sealed_takers += (take,)
-        self._set_near()
 
         def end() -> None:
             self._sealed_takers = tuple(taker for taker in self._sealed_takers if taker is not take)
-            self._set_near()
 
         return end
 
     # -- in --------------------------------------------------------------------------------------------------------
 
-    def listen(
-        self, subject: str, listener: Listener, type_name: str = "", queue: str = "", find: Find | None = None
-    ) -> Subscription:
+    def listen(self, subject: str, listener: Listener, type_name: str = "", queue: str = "") -> Subscription:
         """Hands all that comes on `subject`, a pattern, to `listener`.
 
         Args:
             type_name: the type expected there; if empty, the subject's last token says it.
             queue: the queue group, if any.
-            find: finds the worker for requests of a type, which `near` may hand to it.
         """
         name = f"{subject} {queue}" if self.guard is not None else ""
-        ear = Ear(self, name, type_name, listener, find if self.within_process else None)
-        return self._subscribe(subject, ear.receive, ear.take, ear, queue)
+        return self.transport.subscribe(subject, Ear(self, name, type_name, listener).receive, queue)
 
     def hear(self, type_name: str, listener: Listener) -> None:
         """See `OwnInbox.hear`."""

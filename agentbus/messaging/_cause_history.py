@@ -138,9 +138,9 @@ class Causes:
         self._kept: list[tuple[Any, ...]] = []
         self._count = 0
 
-    def sent_one(self, subject: str, head: Head, answer: int, causes: Sequence[tuple[Cause, int]] = ()) -> None:
+    def sent_one(self, subject: str, head: Head, answer: int) -> None:
         """Keeps a single request, or the answer to the request of that number."""
-        self._kept.append((1, subject, head, False, (), (answer,)) if answer else (1, subject, head, True, causes))
+        self._kept.append((1, subject, head, False, (), (answer,)) if answer else (1, subject, head, True))
         self._count += 1
         if self._count > MOST:
             self._forget()

@@ -200,10 +200,6 @@ class Frame:
         if causes:
             self.causes = causes
 
-    def __bytes__(self) -> bytes:
-        """The whole frame as it travels, unsigned."""
-        return PLAIN + encode_frame(self)
-
     def message_id(self, index: int) -> MessageId:
         """The identity of the message at `index`."""
         return MessageId(self.source, self.epoch, self.sequence + index)

@@ -120,7 +120,6 @@ class Inbound:
         received_s: float,
         foreign: Foreign = "",
         job: Job | None = None,
-        inbox: str = "",
     ) -> None:
         self.frame = frame
         self.subject = subject
@@ -131,7 +130,7 @@ class Inbound:
         self.engagement: Engaging | None = None
         self.opened: Opened | None = None
         self.weight = 0
-        self._inbox = inbox
+        self._inbox = ""
         self._read: list[Any] | None = None
         self._caused: tuple[int, Cause] | None = None
 

@@ -403,11 +403,7 @@ class Port:
         else:
             call.bucket = bus.deadlines.add(call, until_s)
         try:
-            near = bus.near
-            if near is None or bus.gathering or not near.ask(route, message, call, timeout_s, cause):
-                self.ask(route, message, call, timeout_s, cause)
-            elif timeout_s > 2 * LOOK_S and not bus.calls.looks:
-                bus.calls.look_soon()
+            self.ask(route, message, call, timeout_s, cause)
             type_name, payload = await call.future
         except asyncio.CancelledError:
             bus.lookout.leave(call)
@@ -546,20 +542,13 @@ class Port:
 
     # -- answers ---------------------------------------------------------------------------------------------------
 
-    def reply(self, inbox: str, sequence: int, message: Message, hops: int, *, more: object = False) -> None:
-        """Answers request number `sequence` of the node whose inbox that is. A reply that can't be sent is counted.
-
-        Args:
-            more: whether other answers follow soon. They share a frame, which takes less than to hand over each.
-        """
+    def reply(self, inbox: str, sequence: int, message: Message, hops: int) -> None:
+        """Answers request number `sequence` of the node whose inbox that is. A reply that can't be sent is counted."""
         lane = self._answers.get((inbox, message.__class__, hops)) or self._answer_lane(inbox, message, hops)
         try:
             payload = serialize(message)
         except SchemaMismatch as error:
             self.reply_error(inbox, sequence, error, hops)
-            return
-        near = self.bus.near
-        if near is not None and not more and not self.bus.gathering and near.answer(lane, payload, sequence):
             return
         if lane.payloads and lane.add_answer(payload, sequence):
             return

@@ -99,15 +99,6 @@ class OwnInbox:
     def _refuse_strangers(self, subject: str, frame: Frame) -> None:
         self._bus.refuse(subject, Unauthorized(f"{frame.source!r} answered a request to another agent"))
 
-    def take(self, subject: str, frame: Frame, reply: str) -> None:
-        """Handles a frame to this node's inbox that was handed over within this process."""
-        bus = self._bus
-        whole = frame.answers and not frame.parts and frame.type != LARGE_TYPE
-        if not whole or bus.on_answer is not None or subject != self._inbox:
-            self.receive(subject, bytes(frame), reply, None)
-        elif bus.calls.answered(frame):
-            self._refuse_strangers(subject, frame)
-
     def _answers(self, frame: Frame, key: bytes) -> int:
         """Handles answers, or what nodes say of requests that are not answered yet. Returns how many came from agents
         that were not asked. Raises `SchemaMismatch`."""

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._inbound_message import Inbound, Listener
-from ._serialization import LARGE_TYPE, Frame
+from ._inbound_message import Listener
+from ._serialization import LARGE_TYPE
 
 if TYPE_CHECKING:
     from ..transports._interface import Headers
     from ._bus import Bus
-    from ._near import Answering
-
-    Find = Callable[[str], Answering | None]
 
 
 class Ear:
@@ -24,14 +20,12 @@ class Ear:
         name: tells the subscriptions of a node apart, for its guard.
         type_name: the type expected there; if empty, the subject's last token says it.
         listener: hears each message.
-        find: finds the worker for requests of a type, which `Near` may hand to it; None if no worker alone takes them.
     """
 
-    __slots__ = ("_listener", "_name", "_type_name", "bus", "find")
+    __slots__ = ("_listener", "_name", "_type_name", "bus")
 
-    def __init__(self, bus: Bus, name: str, type_name: str, listener: Listener, find: Find | None) -> None:
+    def __init__(self, bus: Bus, name: str, type_name: str, listener: Listener) -> None:
         self.bus = bus
-        self.find = find
         self._name = name
         self._type_name = type_name
         self._listener = listener
@@ -47,15 +41,3 @@ class Ear:
             arrivals.take(inbound, self._listener, self._type_name)
         else:
             self._listener(inbound)
-
-    def take(self, subject: str, frame: Frame, reply: str) -> None:
-        """Takes a frame that was handed over within this process."""
-        bus = self.bus
-        kind, arrivals = frame.type, bus.arrivals
-        if kind == LARGE_TYPE or (arrivals is not None and arrivals.waiting) or kind != (self._type_name or kind):
-            self.receive(subject, bytes(frame), reply, None)
-            return
-        bus.counters.frames_received += 1
-        inbound = Inbound(frame, subject, reply, bus.loop.time())
-        inbound.weight = sum(map(len, frame.payloads))
-        self._listener(inbound)

@@ -39,7 +39,6 @@ from ._context_vars import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyTurns
 from ._mailbox import Mailbox, part
-from ._next_turns import Beginnings
 
 Host = AgentView  # the former name
 
@@ -119,8 +118,6 @@ class Worker(ABC):
 
     Attributes:
         turns: the order of requests by key, where there is one.
-        idle: tasks that wait for the next request: see `NextTurns`.
-        beginnings: what begins on the node.
     """
 
     __slots__ = (
@@ -128,12 +125,10 @@ class Worker(ABC):
         "_buckets",
         "_fresh",
         "_watches_queue",
-        "beginnings",
         "contexts",
         "counters",
         "handler",
         "host",
-        "idle",
         "mailbox",
         "records",
         "spec",
@@ -153,11 +148,9 @@ class Worker(ABC):
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
         self.tasks: dict[asyncio.Task[None], Handling | None] = {}
         self.turns: KeyTurns | None = None
-        self.idle = 0
         self._watches_queue = False  # whether `_saturated` has been called for the present queue
         self._fresh: set[asyncio.Task[None]] | None = None  # of these, those that have taken nothing yet
         self.contexts = host.port.bus.shared(CleanContexts)
-        self.beginnings = host.port.bus.shared(Beginnings)
         self.records = host.port.bus.shared(JobRecords)
 
     def admit(self, inbound: Inbound) -> Inbound | None:
@@ -196,10 +189,6 @@ class Worker(ABC):
         if admitted is not None:
             self.take_in(admitted)
 
-    def offer_one(self, inbound: Inbound) -> None:
-        """Like `offer`, for one message of this process that finds the mailbox empty."""
-        self.offer(inbound)
-
     def let_in(self, inbound: Inbound) -> Inbound | None:
         """The messages of a frame that are accepted: their sender may send them now, and has signed them if required.
         The others are refused."""
@@ -233,8 +222,6 @@ class Worker(ABC):
                 many = self.mailbox.size + len(places) > self.spec.mailbox
                 size = f"{self.spec.mailbox}" if many else f"{self.spec.mailbox_bytes >> 20} MiB (mailbox_bytes)"
                 self.reject(old, places, f"its mailbox of {size} is full")
-        if self.idle:
-            self.beginnings.woken.setdefault(self, self.beginnings.tasks)
         if len(self.tasks) < self.spec.concurrency:
             self.resume()
         elif not self._watches_queue:
@@ -265,7 +252,7 @@ class Worker(ABC):
     def resume(self) -> None:
         """Starts as many tasks as there is work for, if handlers may run."""
         if self.host.running:
-            busy = len(self.tasks) - len(self._fresh or ()) - self.idle
+            busy = len(self.tasks) - len(self._fresh or ())
             ready = self.mailbox.size if self.turns is None else self.mailbox.size + self.turns.ready
             wanted = min(self.spec.concurrency, busy + ready)
             if busy + ready > wanted and not self._watches_queue:
@@ -277,7 +264,6 @@ class Worker(ABC):
                     self._fresh = set()
                 self._fresh.add(task)
                 self.keep(task)
-                self.beginnings.tasks += 1
 
     def keep(self, task: asyncio.Task[None]) -> None:
         """Counts a task among its own until it has ended."""

@@ -87,12 +87,11 @@ class Intake:
         if unscoped := [spec.name for spec in host.behaviors.rpc if spec.key is not None and spec.key_scope is None]:
             self._probe = ReplicaProbe(host, unscoped)  # before this node subscribes, so that only others can answer
         # The agent's own code says which requests need an approval. It must not run in the requester's context.
-        find = None if host.behaviors.needs else self._answerer
-        self._subscriptions = (bus.listen(subjects.to_agent(host.name), self._directed, "", host.name, find),)
+        self._subscriptions = (bus.listen(subjects.to_agent(host.name), self._directed, "", host.name),)
         for spec in host.behaviors.rpc:
             name = intern(full_name(spec.type))
             worker = host.worker_of(spec)
-            self._subscriptions += (bus.listen(intern(subjects.any(name)), worker.offer, name, "any", find),)
+            self._subscriptions += (bus.listen(intern(subjects.any(name)), worker.offer, name, "any"),)
             if isinstance(spec, PolicySpec):
                 self._bid(worker, spec, name)
         for subject, name, offer in self._shared():

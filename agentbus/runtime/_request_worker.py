@@ -27,7 +27,6 @@ from ._behavior_worker import SLICE_S, Worker, answer, failure_of
 from ._keyed_queue import Taken
 from ._keys import NodeKeys, RealmKeys
 from ._mailbox import begun_now
-from ._next_turns import NextTurns
 from ._stalls import QueueTimer
 from ._stream_writer import SpeakingContext, Speech, Spoken, speech_for
 
@@ -47,7 +46,7 @@ def _cut_off(host: AgentView) -> AgentBusError:
 class RequestWorker(Worker):
     """Runs an `@rpc`."""
 
-    __slots__ = ("_queue_timer", "_unchecked", "keys", "reply_type", "watched")
+    __slots__ = ("_queue_timer", "keys", "reply_type", "watched")
     spec: RpcSpec
 
     def __init__(self, host: AgentView, spec: RpcSpec, handler: Handler) -> None:
@@ -55,7 +54,6 @@ class RequestWorker(Worker):
         self.reply_type = spec.reply
         self.watched = False
         self._queue_timer: QueueTimer | None = None
-        self._unchecked = self._buckets is None and spec.key is None and not spec.approval
         self.keys: NodeKeys | None = None
         if spec.key is not None:
             self.keys = (RealmKeys if spec.key_scope == "realm" else NodeKeys)(self)
@@ -73,15 +71,6 @@ class RequestWorker(Worker):
             self.keys.abort()
 
     # -- requests that wait ----------------------------------------------------------------------------------------
-
-    def offer_one(self, inbound: Inbound) -> None:
-        # Where a task waits for the request, and nothing is to be checked or noted, few steps of `offer` are left.
-        if self.idle and self.watched and self._unchecked and self.host.running and not self.records.at_work:
-            self.mailbox.put(inbound)
-            self.counters.received += 1
-            self.beginnings.woken.setdefault(self, self.beginnings.tasks)
-        else:
-            self.offer(inbound)
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
         admitted = Worker.let_in(self, inbound)  # quicker than super()
@@ -162,14 +151,10 @@ class RequestWorker(Worker):
         clean, unchanged = context.copy(), self.contexts.unchanged
         mailbox, keys, speaks = self.mailbox, self.keys, self.spec.parts
         take_keyed = keys.taker(handling, self._key_of) if keys is not None else None
-        next_turns = NextTurns(self) if host.port.bus.within_process else None
         while host.running:
             taken = take_keyed() if take_keyed is not None else mailbox.take() if mailbox.size else None
             if taken is None:
-                if next_turns is None or not await next_turns:
-                    return
-                start = now = time()
-                continue
+                return
             began, message = now, None
             wanted = self._begin_one(taken, now, handling)
             if wanted is None:
@@ -193,13 +178,7 @@ class RequestWorker(Worker):
                 elif inbound.foreign:
                     answer(host, inbound, index, reply)
                 elif inbound.reply:
-                    host.port.reply(
-                        inbound.inbox,
-                        inbound.frame.sequence + index,
-                        reply,
-                        inbound.frame.hops + 1,
-                        more=mailbox.size,
-                    )
+                    host.port.reply(inbound.inbox, inbound.frame.sequence + index, reply, inbound.frame.hops + 1)
             finally:
                 # Before the next request, whose handler would be cancelled otherwise.
                 handling.end()

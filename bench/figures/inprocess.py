@@ -70,8 +70,6 @@ FIGURE = Figure(
             unit="requests/s",
             ours="agentbus",
             theirs="pykka",
-            bar=2.0,
-            hoped=4.0,
         ),
         Comparison(
             title="64 at once, against Pykka's futures of one thread",
@@ -95,8 +93,6 @@ FIGURE = Figure(
             unit="requests/s",
             ours="agentbus, one",
             theirs="pykka, one",
-            bar=0.9,
-            hoped=1.2,
         ),
         Comparison(
             title="one at a time, beside a busy core",
@@ -104,8 +100,6 @@ FIGURE = Figure(
             unit="requests/s",
             ours="agentbus, one, crowded",
             theirs="pykka, one, crowded",
-            bar=0.9,
-            hoped=1.2,
         ),
         Comparison(
             title="one at a time, processor time",

@@ -91,11 +91,6 @@ class Side:
         return await self.port.request(route, TargetRequest(), timeout_s, "")
 
 
-def watched() -> MemoryBroker:
-    """A broker where all travels as frames, because somebody looks at them."""
-    return MemoryBroker(on_event=lambda *_: None)
-
-
 @asynccontextmanager
 async def side(
     broker: MemoryBroker, node: str, *, epoch: int = 7, guard: FrameGuard | None = None, max_hops: int = 64
@@ -218,7 +213,7 @@ async def test_more_lanes_than_are_kept_still_keep_their_order() -> None:
 
 
 async def test_requests_coalesce_and_each_gets_its_answer() -> None:
-    broker = watched()
+    broker = MemoryBroker()
     async with side(broker, "a") as a, side(broker, "b") as b:
         heard = b.answer(ASK, TargetReply(celsius=21))
         await b.transport.flush()
@@ -323,7 +318,7 @@ async def test_without_a_link_nothing_is_buffered() -> None:
 
 
 async def test_what_was_gathered_when_the_link_went_is_counted_and_its_requests_fail() -> None:
-    broker = watched()
+    broker = MemoryBroker()
     async with side(broker, "a") as a, side(broker, "b") as b:
         heard = b.hear("city.>")
         await b.transport.flush()

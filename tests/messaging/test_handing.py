@@ -1,27 +1,22 @@
-"""Frames within one process: handed over whole, and as bytes for everybody who does not know frames."""
+"""Messages on ``memory://`` travel as bytes, as they do on NATS."""
 
 from __future__ import annotations
-
-import asyncio
-from typing import Any
 
 import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Busy, Context, Node, NoResponders, on, rpc
-from agentbus.messaging._frames import PLAIN, Frame, decode_frame
-from agentbus.runtime._next_turns import TURNS
+from agentbus.messaging._frames import PLAIN, decode_frame
 from agentbus.transports._interface import Headers
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from tests.waiting import turns, until
+from tests.waiting import until
 
 
 class Clerk(Agent):
-    """Keeps what it hears and changes it, and says in which task it answers."""
+    """Stores and changes the messages that it receives."""
 
     def __init__(self) -> None:
         self.heard: list[StringValue] = []
-        self.tasks: list[asyncio.Task[Any] | None] = []
 
     @on(StringValue)
     async def hear(self, message: StringValue, ctx: Context) -> None:
@@ -30,7 +25,6 @@ class Clerk(Agent):
 
     @rpc(Int64Value, Int64Value)
     async def double(self, request: Int64Value, ctx: Context) -> Int64Value:
-        self.tasks.append(asyncio.current_task())
         if request.value < 0:
             raise Busy("below zero")
         request.value *= 2
@@ -107,22 +101,3 @@ async def test_errors_come_back_within_a_process_as_elsewhere() -> None:
             await node.request(Int64Value(value=-1), Int64Value, to="clerk")
         with pytest.raises(NoResponders):
             await node.request(Int64Value(value=1), Int64Value, to="nobody")
-
-
-def test_the_bytes_of_a_frame_are_those_that_travel() -> None:
-    frame = Frame("a.B", "me", 5, 1, 7, 9, [b"x", b"yz"], deadlines_ms=(3, 4))
-    again = decode_frame(bytes(frame).removeprefix(PLAIN))
-    assert (again.type, again.source, again.sequence, list(again.payloads)) == ("a.B", "me", 7, [b"x", b"yz"])
-    assert list(again.deadlines_ms) == [3, 4]
-
-
-async def test_requests_one_after_the_other_are_answered_by_one_task_which_ends_soon() -> None:
-    clerk = Clerk()
-    async with Node("memory://", agents={"clerk": clerk}) as node:
-        for number in range(20):
-            await node.request(Int64Value(value=number), Int64Value, to="clerk")
-        assert len(set(clerk.tasks)) == 1
-        await turns(TURNS + 2)
-        assert not node.cells["clerk"].tasks()
-        await node.request(Int64Value(value=1), Int64Value, to="clerk")
-        assert len(set(clerk.tasks)) == 2

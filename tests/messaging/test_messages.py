@@ -15,6 +15,7 @@ from agentbus.errors import DefinitionError, HandlerFailed, SchemaMismatch
 from agentbus.messaging._frames import SingleFrames
 from agentbus.messaging._serialization import (
     MAX_FRAME_MESSAGES,
+    PLAIN,
     Asking,
     Frame,
     MessageId,
@@ -91,7 +92,7 @@ def test_a_single_event_has_the_same_frame_by_either_way() -> None:
     for payload in (b"", b"x" * 300):
         for number, time_us in ((1, 0), (1 << 40, 1 << 50)):
             frame = Frame("a.Type", "sender", 1 << 60, 0, number, time_us, [payload])
-            assert frames.encode(payload, number, time_us) == bytes(frame)
+            assert frames.encode(payload, number, time_us) == PLAIN + encode_frame(frame)
 
 
 @given(body=st.binary(max_size=200))

@@ -1,4 +1,4 @@
-"""Requests within one process, which reach their agent at once: they keep what those that travel promise."""
+"""Requests between the agents of one process."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus.approvals import Question, Settle
 from agentbus.errors import Closed, NotConnected
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from tests.counted_calls import counted_calls
 from tests.virtual_loop import run_virtually
 from tests.waiting import turns
 
@@ -28,7 +27,6 @@ class Clerk(Agent):
     def __init__(self) -> None:
         self.heard: list[str] = []
         self.marks: list[str] = []
-        self.tasks: set[asyncio.Task[None] | None] = set()
 
     @on(StringValue)
     async def hear(self, message: StringValue, ctx: Context) -> None:
@@ -42,7 +40,6 @@ class Clerk(Agent):
 
     @rpc(BytesValue, BytesValue, concurrency=8)
     async def grow(self, request: BytesValue, ctx: Context) -> BytesValue:
-        self.tasks.add(asyncio.current_task())
         return BytesValue(value=request.value * 2)
 
 
@@ -111,13 +108,6 @@ async def test_several_requests_of_one_turn_are_all_answered() -> None:
         assert [reply.value for reply in await asyncio.gather(*asked)] == [b"%d" % n * 2 for n in range(200)]
 
 
-async def test_one_task_answers_requests_one_after_the_other_whatever_the_concurrency() -> None:
-    async with Node("memory://", agents={"clerk": (clerk := Clerk())}) as node:
-        for _ in range(20):
-            await node.request(BytesValue(value=b"a"), BytesValue, to="clerk")
-        assert len(clerk.tasks) == 1
-
-
 async def test_messages_that_the_broker_does_not_take_whole_arrive_within_a_process_too() -> None:
     transport = MemoryTransport(MemoryBroker(max_payload=1000))
     async with Node(transport=transport, agents={"clerk": Clerk()}) as node:
@@ -160,12 +150,3 @@ def test_a_request_that_an_agent_makes_while_its_node_stops_ends() -> None:
                     await stopping
 
     run_virtually(scenario())
-
-
-async def test_a_request_takes_a_bounded_number_of_calls() -> None:
-    async with Node("memory://", agents={"clerk": Clerk()}) as node:
-        await node.request(BytesValue(value=b"a"), BytesValue, to="clerk")
-        with counted_calls() as calls:
-            for _ in range(100):
-                await node.request(BytesValue(value=b"a"), BytesValue, to="clerk")
-        assert calls.number / 100 < 140, "each takes a third of a microsecond; 127 were enough"

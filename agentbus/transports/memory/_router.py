@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextvars import copy_context
 from functools import partial
 from random import Random
-from typing import SupportsBytes, TypeVar
 from weakref import ref
 
 from ...errors import StorageFailed
@@ -42,13 +41,9 @@ from ._subscription_trie import Interest, Route, Routes
 
 log = get_logger("agentbus.memory")
 
-T = TypeVar("T")
-
 LOG_EVERY_S = 1.0
 """Seconds between two log lines about receivers of one connection that raise; all are counted."""
 Message = tuple[Link, str, bytes, str, Headers | None]
-Sent = tuple[Link, str, bytes | SupportsBytes, str, Headers | None]
-"""A message as it was sent: in place of its body it may have an object of these bytes."""
 Control = tuple[int, Link, bool, bool, Callable[[], None]]
 """After how many messages of the turn, whose, whether the link's loss applies, whether no fault does, what to do."""
 
@@ -58,7 +53,6 @@ class Exchange:
 
     Attributes:
         running: false while the broker is stopped.
-        busy: whether something was sent that has not arrived.
         routes: the subscriptions of all links.
         network: the faults, and the messages under way.
     """
@@ -70,18 +64,17 @@ class Exchange:
         self.network = Network(rng, max_waiting, observer)
         self._rng = rng
         self._storage = Storage()
-        self._queue: list[Sent] = []
+        self._queue: list[Message] = []
         self._controls: list[Control] = []
         self._senders: list[Link] = []
         self._scheduled = False
-        self.busy = False
         self._jobs_due = False
         self._loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         self._timer: tuple[float, ref[asyncio.TimerHandle]] | None = None
 
     # Messages of links.
 
-    def accept(self, message: Sent, size: int) -> None:
+    def accept(self, message: Message, size: int) -> None:
         """Takes one live message; it is delivered in the next turn."""
         link = message[0]
         if not link.queued:
@@ -218,7 +211,7 @@ class Exchange:
     # Each turn.
 
     def _schedule(self) -> None:
-        self._scheduled = self.busy = True
+        self._scheduled = True
         loop = self._loop()
         if loop is None or not loop.is_running():  # `get_running_loop` makes a system call before Python 3.12
             loop = asyncio.get_running_loop()
@@ -250,30 +243,25 @@ class Exchange:
             timed = True
         if timed:
             self._set_timer()
-        self.busy = self._scheduled
 
-    def _deliver(self, queue: list[Sent]) -> None:
+    def _deliver(self, queue: list[Message]) -> None:
         cache, find = self.routes.cache, self.routes.find
         for message in queue:
-            link, subject, body, reply, headers = message
+            _, subject, body, reply, headers = message
             route = cache.get(subject) or find(subject)
             if not route.simple:
-                self._route((link, subject, bytes(body), reply, headers), route)
+                self._route(message, route)
                 continue
             for interest in route.everybody:
                 if interest.active:
                     try:
-                        if body.__class__ is interest.kind and interest.take is not None:
-                            interest.take(subject, body, reply)
-                        else:
-                            interest.receiver(subject, bytes(body), reply, headers)
+                        interest.receiver(subject, body, reply, headers)
                     except Exception as error:
                         _receiver_failed(interest.link, subject, error)
 
-    def _enter(self, queue: list[Sent]) -> None:
-        for link, subject, whole, reply, headers in queue:
-            body = bytes(whole)
-            message = (link, subject, body, reply, headers)
+    def _enter(self, queue: list[Message]) -> None:
+        for message in queue:
+            link, subject, body, _, headers = message
             size = MESSAGE_BYTES + len(body) + (header_bytes(headers) if headers else 0)
             self.network.tell("send", link.name, "", subject, body)
             self.network.enter(
@@ -297,11 +285,7 @@ class Exchange:
         for group in route.groups:
             members = [member for member in group if member.active]
             if members:
-                self._hand(message[0].name, message, self.chosen(members))
-
-    def chosen(self, members: Sequence[T]) -> T:
-        """The member of a group that gets a message."""
-        return members[int(self._rng.random() * len(members))]
+                self._hand(message[0].name, message, members[int(self._rng.random() * len(members))])
 
     def _hand(self, source: str, message: Message, interest: Interest) -> None:
         if self.network.calm:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..._subjects import ALL, matches
 from .._interface import Receiver
@@ -21,15 +21,11 @@ if TYPE_CHECKING:
 
 CACHED_ROUTES = 8192
 
-Taker = Callable[[str, Any, str], None]
-"""Takes an object that was handed over within the process: its subject, the object, and where answers go."""
-
 
 class Interest:
-    """One subscription, at the broker and in the user's hand. `active` turns false once and for ever. Objects of the
-    type `kind` go to `take` as they are. `near`: see `MemoryTransport.at_once`."""
+    """One subscription, at the broker and in the user's hand. `active` turns false once and for ever."""
 
-    __slots__ = ("_forget", "active", "kind", "link", "near", "number", "pattern", "queue", "receiver", "take")
+    __slots__ = ("_forget", "active", "link", "number", "pattern", "queue", "receiver")
 
     def __init__(
         self, link: Link, number: int, pattern: str, queue: str, receiver: Receiver, forget: Callable[[Interest], None]
@@ -40,9 +36,6 @@ class Interest:
         self.pattern = pattern
         self.queue = queue
         self.receiver = receiver
-        self.kind: type | None = None
-        self.take: Taker | None = None
-        self.near: object = None
         self._forget = forget
 
     def unsubscribe(self) -> None:
@@ -59,9 +52,9 @@ class Interest:
 
 class Route:
     """Who hears one subject. `simple`: nothing to look after but `everybody`, plain subscribers and lone members of
-    groups. `near`: that of the only one, or those of the members of the only group; else empty."""
+    groups."""
 
-    __slots__ = ("everybody", "groups", "near", "plain", "simple", "streams")
+    __slots__ = ("everybody", "groups", "plain", "simple", "streams")
 
     def __init__(
         self, plain: tuple[Interest, ...], groups: tuple[tuple[Interest, ...], ...], streams: tuple[MemoryStream, ...]
@@ -71,8 +64,6 @@ class Route:
         self.streams = streams
         self.everybody = (*plain, *(group[0] for group in groups))
         self.simple = bool(self.everybody) and not streams and all(len(group) == 1 for group in groups)
-        alone = len(self.everybody) == 1 and not streams
-        self.near: tuple[object, ...] = tuple(each.near for each in (*groups, plain)[0]) if alone else ()
 
     @property
     def heard(self) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NoReturn, SupportsBytes, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from ..._subjects import check_sent, check_subject
 from ...errors import AgentBusError, Closed, NotConnected, PayloadTooLarge, StorageFailed
@@ -32,7 +32,7 @@ from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, Link, Observer, header_bytes
 from ._consumer import Pull
 from ._ordered_consumer import Following
-from ._subscription_trie import Interest, Taker
+from ._subscription_trie import Interest
 
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
@@ -121,39 +121,6 @@ class MemoryTransport:
         if subject not in self._known:
             check_sent(subject)
         self._exchange.accept((link, subject, body, reply, headers), size)
-
-    @property
-    def hands_over(self) -> bool:
-        """Whether `hand` and `hear` may be used. A transport that is made of this one may look at what it sends and
-        receives, so it gets bytes."""
-        return type(self) is MemoryTransport
-
-    def hand(self, subject: str, whole: SupportsBytes, size: int, reply: str) -> None:
-        """Like `send`, but hands an object over, which nobody may change any more. ``bytes(whole)`` is the message, for
-        those that do not `hear`, and for faults and observers. `size`: about as many bytes."""
-        link = self._link
-        size += MESSAGE_BYTES
-        if size > self._largest or not link.up or link.queued + link.waiting_out + size > self._max_waiting:
-            self._refuse(subject, size - MESSAGE_BYTES)
-        if subject not in self._known:
-            check_sent(subject)
-        self._exchange.accept((link, subject, whole, reply, None), size)
-
-    def hear(self, subject: str, receiver: Receiver, queue: str, kind: type, take: Taker, near: object) -> Interest:
-        """Like `subscribe`; but objects of the type `kind` that are handed over go to `take`, and `at_once` finds
-        `near`."""
-        interest = self.subscribe(subject, receiver, queue)
-        interest.kind, interest.take, interest.near = kind, take, near
-        return interest
-
-    def at_once(self, subject: str) -> object:
-        """The `near` of the only subscription to a subject, or of a member of the only group; None if there are others,
-        or if something is on its way, which must not be overtaken."""
-        exchange = self._exchange
-        if exchange.busy or not self._link.up or not exchange.network.calm:
-            return None
-        near = (self._known.get(subject) or exchange.routes.find(subject)).near
-        return near[0] if len(near) == 1 else exchange.chosen(near) if near else None
 
     def hold(self) -> None:
         """See `Transport.hold`. Here nothing is written."""

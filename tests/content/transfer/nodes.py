@@ -112,7 +112,6 @@ class Peer:
     def send_by(self, transport: Any) -> None:
         """Has the node use another transport from now on."""
         self.bus.transport = transport
-        self.bus._handing = None  # frames that are handed over would pass it by
 
     def add(self, data: bytes) -> Cid:
         """Keeps a file."""
