@@ -39,6 +39,7 @@ from agentbus.agents._bidding_policies import Past, PolicyState
 from agentbus.bidding._award_rules import Bid
 from agentbus.bidding._contract_net import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
 from agentbus.errors import Refused
+from agentbus.observability import Canvas
 from examples.bench.v1.bench_pb2 import Answer, Question
 
 from . import machine, table
@@ -261,30 +262,25 @@ def picture(curve: Sequence[tuple[float, float, float]]) -> str:
     def at(weight: float, value: float) -> tuple[float, float]:
         return 60 + 480 * weight, 60 + 240 * (high - value) / (high - low or 1.0)
 
-    def path(points: Sequence[tuple[float, float]]) -> str:
-        return " ".join(f"{x:.1f},{y:.1f}" for x, y in (at(*point) for point in points))
-
     upper = [(weight, value + 2 * error) for weight, value, error in curve]
     lower = [(weight, value - 2 * error) for weight, value, error in reversed(curve)]
     first, last = curve[0][1], curve[-1][1]
     left, right = at(curve[0][0], first), at(curve[-1][0], last)
-    return (
-        '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 600 350" font-family="sans-serif" font-size="12">'
-        '<rect width="600" height="350" fill="#fff"/>'
-        f'<text x="20" y="20" font-weight="bold">Welfare of {JOBS} jobs: the value of what is done less its cost</text>'
-        '<text x="20" y="38">unit: the mean value of a job</text>'
-        f'<polygon points="{path(upper + lower)}" fill="#4c9a2a" opacity="0.25"/>'
-        f'<polyline points="{path([(weight, value) for weight, value, _ in curve])}" fill="none" stroke="#1a7f37" '
-        'stroke-width="2"/>'
-        f'<text x="{left[0] - 6:.1f}" y="{left[1] + 4:.1f}" text-anchor="end">{first:.1f}</text>'
-        f'<text x="{right[0] + 6:.1f}" y="{right[1] + 4:.1f}">{last:.1f}</text>'
-        '<line x1="330" y1="70" x2="350" y2="70" stroke="#1a7f37" stroke-width="2"/>'
-        '<text x="358" y="74">mean of the seeds</text>'
-        '<rect x="330" y="82" width="20" height="12" fill="#4c9a2a" opacity="0.25"/>'
-        '<text x="358" y="92">two standard errors to either side</text>'
-        '<text x="60" y="320">0, cooperative</text><text x="540" y="320" text-anchor="end">1, competitive</text>'
-        '<text x="300" y="340" text-anchor="middle">weight of the policies</text></svg>\n'
-    )
+    canvas = Canvas(600, 350, "welfare by the weight of the policies")
+    canvas.text(20, 20, f"Welfare of {JOBS} jobs: the value of what is done less its cost", bold=True)
+    canvas.text(20, 38, "unit: the mean value of a job")
+    canvas.area([at(*point) for point in upper + lower], "#4c9a2a", opacity=0.25)
+    canvas.curve([at(weight, value) for weight, value, _ in curve], "#1a7f37")
+    canvas.text(left[0] - 6, left[1] + 4, f"{first:.1f}", anchor="end")
+    canvas.text(right[0] + 6, right[1] + 4, f"{last:.1f}")
+    canvas.line((330, 70), (350, 70), "#1a7f37", width=2)
+    canvas.text(358, 74, "mean of the seeds")
+    canvas.box(330, 82, 20, 12, "#4c9a2a", opacity=0.25)
+    canvas.text(358, 92, "two standard errors to either side")
+    canvas.text(60, 320, "0, cooperative")
+    canvas.text(540, 320, "1, competitive", anchor="end")
+    canvas.text(300, 340, "weight of the policies", anchor="middle")
+    return canvas.svg()
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:

@@ -10,6 +10,8 @@ from html import escape
 from math import log
 from typing import Any
 
+from agentbus.observability import Canvas, html_page
+
 from .frame import Comparison, Outcome, Row
 from .table import bar, spread
 
@@ -24,20 +26,23 @@ def page(outcomes: Sequence[Outcome], about: dict[str, Any], preliminary: bool) 
     """The page."""
     rows = [row for outcome in outcomes for row in outcome.rows if row.comparison.bar is not None]
     height = STEP * (len(rows) + 2)
-    marks = "".join(_tick(at, height) for at in (0.25, 0.5, 1.0, 2.0, 4.0, 8.0))
-    lines = "".join(_line(row, STEP * (place + 1)) for place, row in enumerate(rows))
+    canvas = Canvas(LABEL + WIDTH + 260, height, "distance of each comparison from its bar")
+    for multiple in (0.25, 0.5, 1.0, 2.0, 4.0, 8.0):
+        x = _x(multiple)
+        canvas.line((x, 14), (x, height - 24), "#333" if multiple == 1.0 else "#ccc")
+        canvas.text(x, height - 8, f"{multiple:g}x its bar", anchor="middle", size=11)
+    for place, row in enumerate(rows):
+        _draw_row(canvas, row, STEP * (place + 1))
     facts = escape(f"{about['when']}, {about['machine']}, {about['cores']} cores, {about['python']}")
     warned = "<p><b>Others used the machine: the numbers are preliminary.</b></p>" if preliminary else ""
     methods = "".join(f"<dt>{escape(o.figure.title)}</dt><dd>{escape(o.figure.method)}</dd>" for o in outcomes)
-    return (
-        "<!doctype html><html lang=en><meta charset=utf-8><title>agentbus, compared</title>"
-        "<style>body{font:14px sans-serif;margin:2em;max-width:72em}dt{font-weight:bold;margin-top:.6em}</style>"
-        f"<h1>agentbus, compared</h1><p>{facts}; nats-server {escape(about['nats-server'])}</p>{warned}"
+    body = (
+        f"<p>{facts}; nats-server {escape(about['nats-server'])}</p>{warned}"
         "<p>How far each is from its bar: right of 1, the bar is met. The dot is the median of the rounds, the line "
         "goes from the least to the greatest, the tick is what is hoped.</p>"
-        f'<svg viewBox="0 0 {LABEL + WIDTH + 260} {height}" role="img">{marks}{lines}</svg>'
-        f"<h2>How it was measured</h2><dl>{methods}</dl></html>\n"
+        f"{canvas.svg()}<h2>How it was measured</h2><dl>{methods}</dl>"
     )
+    return html_page("agentbus, compared", body, style="dt{font-weight:bold;margin-top:.6em}")
 
 
 def _x(multiple: float) -> float:
@@ -51,28 +56,17 @@ def _multiple(value: float, asked: Comparison) -> float:
     return value / asked.bar if asked.better == "more" else asked.bar / max(value, 1e-9)
 
 
-def _tick(multiple: float, height: int) -> str:
-    x, colour = _x(multiple), "#333" if multiple == 1.0 else "#ccc"
-    return (
-        f'<line x1="{x:.0f}" x2="{x:.0f}" y1="14" y2="{height - 24}" stroke="{colour}"/>'
-        f'<text x="{x:.0f}" y="{height - 8}" font-size="11" text-anchor="middle">{multiple:g}x its bar</text>'
-    )
-
-
-def _line(row: Row, y: int) -> str:
-    asked = row.comparison
-    name = f'<text x="{LABEL - 10}" y="{y + 4}" font-size="12" text-anchor="end">{escape(asked.title)}</text>'
-    told = row.judged
-    if told is None:
-        return f'{name}<text x="{LABEL + 10}" y="{y + 4}" font-size="12" fill="#777">{escape(row.verdict)}</text>'
-    ends = sorted(_x(_multiple(value, asked)) for value in (told.least, told.greatest))
+def _draw_row(canvas: Canvas, row: Row, y: int) -> None:
+    asked, judged = row.comparison, row.judged
+    canvas.text(LABEL - 10, y + 4, asked.title, anchor="end")
+    if judged is None:
+        canvas.text(LABEL + 10, y + 4, row.verdict, fill="#777")
+        return
+    if asked.hoped:
+        hoped = _x(_multiple(asked.hoped, asked))
+        canvas.line((hoped, y - 7), (hoped, y + 7), "#888")
+    least, median, greatest = (_x(_multiple(value, asked)) for value in (judged.least, judged.median, judged.greatest))
     colour = COLOURS.get(row.verdict, "#777")
-    dot = _x(_multiple(told.median, asked))
-    hoped = _x(_multiple(asked.hoped, asked)) if asked.hoped else None
-    tick = f'<line x1="{hoped:.0f}" x2="{hoped:.0f}" y1="{y - 7}" y2="{y + 7}" stroke="#888"/>' if hoped else ""
-    text = escape(f"{spread(told)}   {bar(row)}")
-    return (
-        f'{name}{tick}<line x1="{ends[0]:.1f}" x2="{ends[1]:.1f}" y1="{y}" y2="{y}" stroke="{colour}" '
-        f'stroke-width="3"/><circle cx="{dot:.1f}" cy="{y}" r="5" fill="{colour}"/>'
-        f'<text x="{LABEL + WIDTH + 14}" y="{y + 4}" font-size="11">{text}</text>'
-    )
+    canvas.line((least, y), (greatest, y), colour, width=3)
+    canvas.dot(median, y, colour, radius=5)
+    canvas.text(LABEL + WIDTH + 14, y + 4, f"{spread(judged)}   {bar(row)}", size=11)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from html import escape
 
+from agentbus.observability import html_page
+
 from .paper import FAINT, Paper, Point
 
 Range = tuple[float, float]
@@ -60,9 +62,4 @@ class Chart:
 
 def page(title: str, about: str, picture: str) -> str:
     """A page that needs no other file."""
-    return (
-        f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title>'
-        '<meta name="viewport" content="width=device-width">'
-        "<style>body{font:15px sans-serif;margin:2em auto;max-width:75em;padding:0 1em}</style>"
-        f"<h1>{escape(title)}</h1><p>{escape(about)}</p>\n{picture}</html>\n"
-    )
+    return html_page(title, f"<p>{escape(about)}</p>\n{picture}")

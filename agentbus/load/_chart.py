@@ -1,4 +1,4 @@
-"""Charts of a load test, as SVG in a page of HTML that needs nothing else."""
+"""The latency and throughput charts in the HTML report of a load test."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from html import escape
 from itertools import groupby
 from math import ceil, log10
 
+from ..observability._charts import Canvas, html_page
 from ._latency import Latencies
 from ._latency_timeline import Moment
 
@@ -14,43 +15,41 @@ WIDTH, HEIGHT, LEFT = 760, 260, 70
 RED, GREY, BLUE = "#c62828", "#777", "#4c78a8"
 _STEPS = (0.01, 0.1, 1.0, 10.0, 100.0, 1000.0, 10_000.0, 100_000.0, 1_000_000.0)
 LABELS = 7
-"""Of an axis of time, at most."""
-Points = Iterable[tuple[float, float]]
+"""The maximum number of labels on a time axis."""
 
 
 def page(title: str, about: str, sections: Iterable[str]) -> str:
-    """A self-contained page of HTML. `sections` are HTML already."""
-    return (
-        f"<!doctype html><html lang=en><meta charset=utf-8><title>{escape(title)}</title>"
-        "<style>body{font:14px sans-serif;margin:2em;max-width:60em}td,th{padding:.2em .8em .2em 0;text-align:right}"
-        f"</style><h1>{escape(title)}</h1><p>{escape(about)}</p>{''.join(sections)}</html>\n"
-    )
+    """Return a self-contained HTML page. `sections` are HTML already."""
+    style = "body{max-width:60em}td,th{padding:.2em .8em .2em 0;text-align:right}"
+    return html_page(title, f"<p>{escape(about)}</p>{''.join(sections)}", style=style)
 
 
 def section(heading: str, text: str, chart: str) -> str:
-    """A chart with its heading, and what its colours mean."""
-    said = f"<p>{escape(text)}</p>" if text else ""
-    return f'<h2>{escape(heading)}</h2>{said}<svg viewBox="0 0 {WIDTH + 40} {HEIGHT + 40}">{chart}</svg>'
+    """Return the HTML of a chart with its heading, and with a text that explains its colours."""
+    canvas = _canvas(heading)
+    canvas.paste(chart)
+    explanation = f"<p>{escape(text)}</p>" if text else ""
+    return f"<h2>{escape(heading)}</h2>{explanation}{canvas.svg()}"
 
 
 def percentiles(since_due: Latencies, since_sent: Latencies | None) -> str:
-    """Latencies by percentile, one nine a step."""
+    """Draw latency by percentile. Each step on the axis adds a nine: 90%, 99%, 99.9% and so on."""
     shown = [(since_due, RED), *([(since_sent, GREY)] if since_sent is not None else [])]
     greatest = max(latencies.at(100.0) for latencies, _ in shown) * 1e3
-    nines = "".join(
-        f'<text x="{_nines(at):.0f}" y="{HEIGHT + 18}" font-size="11" text-anchor="middle">{at:g}%</text>'
-        for at in (0, 90, 99, 99.9, 99.99, 99.999)
-    )
-    lines = "".join(
-        _line(((_nines(at), _y(value, greatest)) for at, value in latencies.curve()), colour)
-        for latencies, colour in shown
-    )
-    return nines + _levels(greatest) + lines
+    canvas = _canvas()
+    for at in (0, 90, 99, 99.9, 99.99, 99.999):
+        canvas.text(_nines(at), HEIGHT + 18, f"{at:g}%", anchor="middle")
+    _draw_levels(canvas, greatest)
+    for latencies, colour in shown:
+        canvas.curve(((_nines(at), _y(value, greatest)) for at, value in latencies.curve()), colour)
+    return canvas.shapes()
 
 
 def over_time(moments: Sequence[Moment]) -> str:
-    """The median and the 99th percentile of each moment, with the messages that were due in a second. Where none was
-    answered, the lines have a gap."""
+    """Draw the median and the 99th percentile over time, with the scheduled rate below the time axis.
+
+    The lines have a gap where no message was answered.
+    """
     greatest = max((moment.high_s for moment in moments), default=0.0) * 1e3
     if not greatest:
         return ""
@@ -59,50 +58,39 @@ def over_time(moments: Sequence[Moment]) -> str:
     def place(moment: Moment) -> float:
         return _time(moment.begin_s + moment.seconds / 2, end)
 
-    drawn = [_levels(greatest)]
+    canvas = _canvas()
+    _draw_levels(canvas, greatest)
     for answered, run in groupby(moments, lambda moment: moment.high_s > 0):
         if answered:
             together = list(run)
-            drawn.append(_line(((place(one), _y(one.high_s * 1e3, greatest)) for one in together), RED))
-            drawn.append(_line(((place(one), _y(one.middle_s * 1e3, greatest)) for one in together), GREY))
+            canvas.curve(((place(one), _y(one.high_s * 1e3, greatest)) for one in together), RED)
+            canvas.curve(((place(one), _y(one.middle_s * 1e3, greatest)) for one in together), GREY)
     for one in moments[:: ceil(len(moments) / LABELS)]:
-        for row, told in ((18, f"{one.begin_s} s"), (32, f"{one.answered + one.failed:,.0f}/s")):
-            drawn.append(
-                f'<text x="{place(one):.0f}" y="{HEIGHT + row}" font-size="11" text-anchor="middle">{told}</text>'
-            )
-    return "".join(drawn)
+        canvas.text(place(one), HEIGHT + 18, f"{one.begin_s} s", anchor="middle")
+        canvas.text(place(one), HEIGHT + 32, f"{one.answered + one.failed:,.0f}/s", anchor="middle")
+    return canvas.shapes()
 
 
 def bars(good: Mapping[int, float], bad: Mapping[int, float] | None = None, *, seconds: int = 1) -> str:
-    """Messages a second, each bar for so many seconds; those that failed in red on top."""
+    """Draw messages per second as bars that are `seconds` wide, with the failed messages in red on top."""
     bad = bad or {}
     if not (good or bad):
         return ""
     end = max([*good, *bad]) + seconds
     most = max(good.get(at, 0) + bad.get(at, 0) for at in {*good, *bad}) or 1
-    width = (WIDTH - LEFT) * seconds / end
-
-    def bar(at: int, below: float, count: float, colour: str) -> str:
-        height = HEIGHT * count / most
-        return (
-            f'<rect x="{_time(at, end):.1f}" y="{HEIGHT - HEIGHT * below / most - height:.1f}" '
-            f'width="{max(1.0, width - 1):.1f}" height="{height:.1f}" fill="{colour}"/>'
-        )
-
-    drawn = [bar(at, 0.0, count, BLUE) for at, count in good.items()]
-    drawn += [bar(at, good.get(at, 0), count, RED) for at, count in bad.items() if count]
-    label = f'<text x="{LEFT - 6}" y="12" font-size="11" text-anchor="end">{most:,.0f}/s</text>'
-    return "".join(drawn) + label + _end(end)
+    width = max(1.0, (WIDTH - LEFT) * seconds / end - 1)
+    canvas = _canvas()
+    stacked = [(at, 0.0, count, BLUE) for at, count in good.items()]
+    stacked += [(at, good.get(at, 0), count, RED) for at, count in bad.items() if count]
+    for at, below, count, colour in stacked:
+        canvas.box(_time(at, end), HEIGHT - HEIGHT * (below + count) / most, width, HEIGHT * count / most, colour)
+    canvas.text(LEFT - 6, 12, f"{most:,.0f}/s", anchor="end")
+    canvas.text(WIDTH, HEIGHT + 18, f"{end} s", anchor="end")
+    return canvas.shapes()
 
 
-def _line(points: Points, colour: str) -> str:
-    told = [f"{x:.1f},{y:.1f}" for x, y in points]
-    shape = " ".join(told if len(told) > 1 else told * 2)  # a single point is seen by its round end
-    return f'<polyline points="{shape}" fill="none" stroke="{colour}" stroke-width="2" stroke-linecap="round"/>'
-
-
-def _end(end_s: int) -> str:
-    return f'<text x="{WIDTH}" y="{HEIGHT + 18}" font-size="11" text-anchor="end">{end_s} s</text>'
+def _canvas(label: str = "") -> Canvas:
+    return Canvas(WIDTH + 40, HEIGHT + 40, label, font_size=11)
 
 
 def _time(at_s: float, end_s: float) -> float:
@@ -110,7 +98,7 @@ def _time(at_s: float, end_s: float) -> float:
 
 
 def _nines(percentile: float) -> float:
-    """One nine each step: 0, 90, 99, 99.9, ..."""
+    """Return the x coordinate of a percentile on the axis 0, 90, 99, 99.9, ..."""
     return LEFT + (WIDTH - LEFT) * min(5.0, -log10(max(1e-5, 1 - percentile / 100))) / 5.0
 
 
@@ -119,10 +107,9 @@ def _y(milliseconds: float, greatest: float) -> float:
     return HEIGHT - (HEIGHT - 10) * (log10(max(0.01, milliseconds)) - low) / (high - low)
 
 
-def _levels(greatest: float) -> str:
-    return "".join(
-        f'<line x1="{LEFT}" x2="{WIDTH}" y1="{_y(step, greatest):.0f}" y2="{_y(step, greatest):.0f}" stroke="#ddd"/>'
-        f'<text x="{LEFT - 6}" y="{_y(step, greatest) + 4:.0f}" font-size="11" text-anchor="end">{step:g} ms</text>'
-        for step in _STEPS
-        if step <= max(greatest, 1.0)
-    )
+def _draw_levels(canvas: Canvas, greatest: float) -> None:
+    for step in _STEPS:
+        if step <= max(greatest, 1.0):
+            y = _y(step, greatest)
+            canvas.line((LEFT, y), (WIDTH, y))
+            canvas.text(LEFT - 6, y + 4, f"{step:g} ms", anchor="end")

@@ -5,10 +5,17 @@ from __future__ import annotations
 TYPE_CHECKING = False  # ``agentbus --help`` does not wait for the import of `typing`.
 
 if TYPE_CHECKING:
+    from ._charts import Canvas, html_page
     from ._log_setup import configure
 else:
     from .._lazy import lazy_exports
 
-    __getattr__ = lazy_exports(__name__, {"agentbus.observability._log_setup": ("configure",)})
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "agentbus.observability._charts": ("Canvas", "html_page"),
+            "agentbus.observability._log_setup": ("configure",),
+        },
+    )
 
-__all__ = ["configure"]
+__all__ = ["Canvas", "configure", "html_page"]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from html import escape
 
+from agentbus.observability._charts import html_page
+
 from ._fault_outcomes import Outcome
 from ._plot import Drawing
 from ._summary import COLUMNS, Verdict, cells
@@ -13,13 +15,10 @@ from ._timeline import Event, What
 QUIET = frozenset({What.COMMITTED, What.SUSPECTED})
 """Events that are in the picture, and too many for a list."""
 STYLE = """
-body { font: 14px/1.45 "DejaVu Sans", Helvetica, Arial, sans-serif; color: #1f2937; max-width: 1200px; margin: 2em auto;
-  padding: 0 1em; background: #fff; }
-h1 { font-size: 20px; } h2 { font-size: 15px; margin-top: 2em; }
 table { border-collapse: collapse; }
 th, td { padding: 3px 12px 3px 0; text-align: left; border-bottom: 1px solid #e5e7eb; }
 td.number { text-align: right; font-variant-numeric: tabular-nums; }
-.good { color: #15803d; } .bad { color: #b91c1c; } svg { width: 100%; height: auto; }
+.good { color: #15803d; } .bad { color: #b91c1c; }
 """
 
 
@@ -27,12 +26,12 @@ def page(verdict: Verdict, brokers: Sequence[str]) -> str:
     """The whole file."""
     picture = Drawing(verdict.timeline, brokers, verdict.elapsed_s).svg()
     word, kind = ("healed, and the answer is equal", "good") if verdict.ok else ("NOT healed", "bad")
-    return (
-        '<!doctype html>\n<html lang="en"><head><meta charset="utf-8"><title>The network that repairs itself</title>\n'
-        f"<style>{STYLE}</style></head><body>\n<h1>The network that repairs itself: "
-        f'<span class="{kind}">{word}</span></h1>\n<p>{escape(verdict.about)}</p>\n{picture}\n'
+    return html_page(
+        "The network that repairs itself",
+        f'<p><b class="{kind}">{word}</b></p>\n<p>{escape(verdict.about)}</p>\n{picture}'
         f"<h2>Faults</h2>\n{_table(verdict.outcomes)}\n{_answer(verdict)}\n"
-        f"<h2>What happened</h2>\n{_events(verdict.timeline.events)}\n</body></html>\n"
+        f"<h2>What happened</h2>\n{_events(verdict.timeline.events)}",
+        style=STYLE,
     )
 
 
