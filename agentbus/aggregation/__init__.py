@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from ._codec import EstimateRequest
 from ._config import AggregationConfig, lan, local, wan
-from ._histogram_bins import Absolute, Bins, Relative
 from ._machine import Aggregation
 from ._model import Estimate
-from ._quantile_sketch import Summary
+from ._quantile_sketch import Absolute, Bins, Relative, Summary
 from ._service import Aggregator
 from ._simulation import Rounds
 

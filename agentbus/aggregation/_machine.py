@@ -21,7 +21,6 @@ from math import inf
 from .. import _late as late
 from ..errors import ConfigurationError
 from ._config import AggregationConfig
-from ._histogram_bins import bins_of
 from ._mass_accounting import Ledger, Link
 from ._model import (
     BIN,
@@ -44,7 +43,7 @@ from ._model import (
     Send,
     series,
 )
-from ._quantile_sketch import Summary
+from ._quantile_sketch import Summary, bins_of
 
 
 class Aggregation:

@@ -6,16 +6,16 @@ import asyncio
 import os
 import threading
 from collections.abc import AsyncIterable, Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Self
+from typing import IO, Self, TypeVar
 
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound
 from ._cid import RAW, Buffer, Cid
 from ._dag import Link, links
-from ._dedicated_thread import in_own_thread
 from ._encrypted_files import KEY_BYTES, SealedBuilder, Sealer
 from ._file_dag import FileBuilder
 from ._file_hashing import add_folder, add_path, check_unchanged, file_status
@@ -23,6 +23,9 @@ from ._group_encryption import Hosted, sealer_for
 from ._links import Selection
 from ._settings import REPLICATED
 from .store import BlockStore, Tree
+
+Result = TypeVar("Result")
+
 
 PART = 4 << 20
 """Bytes that are read from a stream at a time."""
@@ -287,3 +290,28 @@ async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress:
         return await asyncio.to_thread(lambda: addition.finish(builder.finish()))
     finally:
         await asyncio.shield(asyncio.to_thread(addition.__exit__, None, None, None))
+
+
+async def in_own_thread(work: Callable[[], Result], name: str) -> Result:
+    """What `work` returns or raises. If this is cancelled, it goes on, and nobody waits for it."""
+    loop = asyncio.get_running_loop()
+    ended: asyncio.Future[Result] = loop.create_future()
+
+    def settle(result: Result | None, error: BaseException | None) -> None:
+        if ended.done():
+            return
+        if error is not None:
+            ended.set_exception(error)
+        else:
+            ended.set_result(result)  # type: ignore[arg-type]
+
+    def run() -> None:
+        try:
+            outcome = work(), None
+        except BaseException as error:
+            outcome = None, error
+        with suppress(RuntimeError):  # the event loop is closed
+            loop.call_soon_threadsafe(settle, *outcome)
+
+    threading.Thread(target=run, name=name, daemon=True).start()
+    return await ended

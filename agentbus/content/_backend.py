@@ -14,7 +14,7 @@ from ..messaging._bus import Bus
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..observability._loggers import get_logger
-from ._expiry import living
+from ._access import living
 from ._group_encryption import Hosted
 from ._settings import content_folder, content_limit
 from .replicas import Replicas

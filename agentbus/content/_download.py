@@ -10,9 +10,9 @@ from ..messaging._port import Port
 from ._backend import Station
 from ._cid import RAW, Cid
 from ._dag import read_node
-from ._download_lock import download_turn
 from ._encrypted_files import SealedWalk
 from ._file_dag import FileWalk
+from ._file_lock import download_turn
 from ._group_encryption import Keys, lock_of
 from .transfer import Fetch
 from .transfer._downloader import Progress

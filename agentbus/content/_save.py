@@ -20,15 +20,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..errors import Closed, ContentFailed, ContentInvalid
+from ._add import in_own_thread
 from ._cid import RAW, Buffer, Cid, shown
 from ._dag import Kind, Link, read_node
-from ._dedicated_thread import in_own_thread
 from ._encrypted_files import SealedWalk
 from ._file_dag import FileWalk
 from ._folder_dag import FolderWalk
 from ._links import leads_out, link_target
 from ._settings import content_folder
-from ._sigterm import stop_on_sigterm
 from ._staging import (
     TEMPORARY,
     Staging,
@@ -37,6 +36,7 @@ from ._staging import (
     needs_writing_in_place,
     remove_leftover,
     status,
+    stop_on_sigterm,
     write_in_place,
 )
 

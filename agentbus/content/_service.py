@@ -13,11 +13,10 @@ from typing import IO
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
 from ..messaging._port import Port
 from ._access import wider_access
-from ._add import Addition, add, add_stream, address_of, name_of, pin
+from ._add import Addition, add, add_stream, address_of, in_own_thread, name_of, pin
 from ._attestation import attester_of, folders_of, origin_of
 from ._backend import Station, check_readers
 from ._cid import Buffer, Cid, parse_path
-from ._dedicated_thread import in_own_thread
 from ._download import Getting, leased
 from ._folder_listing import Entry, entries, inner
 from ._links import Links, Selection

@@ -34,10 +34,9 @@ from math import inf
 
 from .. import _late as late
 from ._config import MembershipConfig
-from ._indirect_probes import Relays
 from ._member_states import Beliefs
 from ._model import AgentEntry, Broadcast, Describe, Effect, Event, Link, Packet, PacketKind, Send, Word
-from ._probing import Probing
+from ._probing import Probing, Relays
 
 MAX_FAREWELLS = 256
 """Members that a node which leaves says good-bye to itself: from itself it needs no second voice."""

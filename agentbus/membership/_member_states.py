@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING
 
 from ._config import MembershipConfig
 from ._gossip_queue import Dissemination
-from ._local_health import Awareness
+from ._local_health import Awareness, Freeze
 from ._member_table import Member, Members
 from ._model import AgentEntry, ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
-from ._pause_detection import Freeze
 from ._suspicion_timeout import Suspicion, retransmissions
 
 if TYPE_CHECKING:

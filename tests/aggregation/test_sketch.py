@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.aggregation import Absolute, Bins, Relative, Summary
-from agentbus.aggregation._histogram_bins import bins_of
+from agentbus.aggregation._quantile_sketch import bins_of
 from agentbus.errors import ConfigurationError
 
 NUMBERS = st.lists(st.floats(-1e6, 1e6).filter(lambda value: value == 0 or abs(value) > 1e-6), min_size=1, max_size=60)

@@ -12,10 +12,9 @@ from hypothesis import strategies as st
 from agentbus.errors import ConfigurationError
 from agentbus.membership import MembershipConfig, lan, local, wan
 from agentbus.membership._gossip_queue import Dissemination
-from agentbus.membership._local_health import Awareness
+from agentbus.membership._local_health import Awareness, Freeze
 from agentbus.membership._member_table import MAX_BURIED, Members
 from agentbus.membership._model import AgentEntry, State, Word
-from agentbus.membership._pause_detection import Freeze
 from agentbus.membership._probe_order import Ring
 from agentbus.membership._suspicion_timeout import Suspicion, retransmissions
 from tests.membership.world import quick

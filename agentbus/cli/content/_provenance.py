@@ -9,9 +9,8 @@ from contextlib import suppress
 
 from agentbus.content._attestation import attester_of
 from agentbus.content._cid import Cid, parse_path
-from agentbus.content.provenance._containment import Containment
 from agentbus.content.provenance._dsse_envelope import decode_envelope, encode_envelope, signable
-from agentbus.content.provenance._lineage import Lineage, made_from, sources
+from agentbus.content.provenance._lineage import Containment, Lineage, made_from, sources
 from agentbus.content.provenance._lineage_output import COLUMNS, records, rows
 from agentbus.content.provenance._signed_statements import Check, Claim, read_claim
 from agentbus.content.store import BlockStore

@@ -10,9 +10,9 @@ from contextlib import AbstractContextManager, closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import ContentInvalid
+from .._access import holding
 from .._cid import RAW, Cid, shown
 from .._dag import Kind, Node, read_node
-from .._expiry import holding
 from .._folder_dag import FolderWalk
 from ..store import BlockStore
 from ._request import Asked, Declined, Scope

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -15,12 +16,15 @@ from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange
-from ._copy_fetcher import Copying
 from ._local_inventory import Holdings
 from ._machine import Copies
 from ._model import Adopt, Ask, Effect, Item, Lacking, Report, Want
 from ._protocol import Talk
 from ._store_sync import Keeping
+
+COPIES_AT_ONCE = 4
+"""Copies that are fetched at the same time."""
+
 
 LOOK_S = 5.0
 """Seconds between two looks whether the store has changed."""
@@ -267,3 +271,56 @@ class Replicas:
                 copies=effect.copies,
                 wanted=effect.item.replicas,
             )
+
+
+class Copying:
+    """One node's.
+
+    Args:
+        exchange: fetches them.
+        port: in whose name.
+        keep: puts a copy whose blocks are here on the shelf.
+        failed: told of a copy that can't be had.
+    """
+
+    def __init__(
+        self,
+        exchange: Exchange,
+        port: Port,
+        keep: Callable[[Item], Awaitable[None]],
+        failed: Callable[[Item, Exception], None],
+    ) -> None:
+        self._exchange = exchange
+        self._port = port
+        self._keep = keep
+        self._failed = failed
+        self._items: deque[Item] = deque()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def fetch(self, items: Iterable[Item]) -> None:
+        """Fetches some more."""
+        self._items.extend(items)
+        while len(self._tasks) < min(COPIES_AT_ONCE, len(self._items)):
+            task = self._port.bus.loop.create_task(self._run(), name=f"{self._port.source}: content: fetch copies")
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _run(self) -> None:
+        while self._items:
+            item = self._items.popleft()
+            fetch = self._exchange.fetch(item.root, port=self._port)
+            try:
+                await fetch.done()
+                await self._keep(item)
+            except (AgentBusError, OSError) as error:
+                self._failed(item, error)
+            finally:
+                await fetch.close()
+
+    async def end(self) -> None:
+        """Fetches no more. What has come of a copy is there for the next time."""
+        self._items.clear()
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(list(self._tasks))

@@ -15,14 +15,13 @@ from .._cid import Buffer, Cid
 from . import _garbage_collection as collecting
 from . import _host, _space, _statements
 from . import _trees as trees
-from ._access_times import Reads
 from ._connections import INHERITED
-from ._disk_reserve import Reserve
-from ._eviction import Evictor
+from ._eviction import Evictor, Reads
 from ._index import Index
 from ._leases import Leases
 from ._removal import Removal, withdraw, withdrawn
 from ._segments import Descriptor, Place, Segments, failing
+from ._space import Reserve
 from ._trees import RECOVERED, Tree
 from ._verification import Verification, state_warnings, verify
 from ._writer import Writer

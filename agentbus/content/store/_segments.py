@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+import struct
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,11 +19,51 @@ from typing import NamedTuple
 
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Buffer
-from . import _manifests
 from ._host import free_space, give_to_owner
 
+HEADER = struct.Struct(">Q")
+"""One more than the offset of the uncommitted bytes; 0 if there are none."""
+ENTRY = struct.Struct(">32sQI")
+"""Digest, offset and length."""
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """What a system says when a disk, a quota or a file has no room."""
+
+
+class Manifest:
+    """Writes the manifest of a segment that this process has locked. Methods raise `OSError`."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._entries: list[bytes] = []
+
+    def set_pending(self, offset: int | None) -> None:
+        """Note where the uncommitted bytes start."""
+        os.pwrite(self._descriptor, HEADER.pack(0 if offset is None else offset + 1), 0)
+
+    def add(self, digest: bytes, offset: int, length: int) -> None:
+        """List a block at the next `flush`."""
+        self._entries.append(ENTRY.pack(digest, offset, length))
+
+    def flush(self) -> None:
+        """Write the new entries, over an entry that was torn."""
+        count = max(os.fstat(self._descriptor).st_size - HEADER.size, 0) // ENTRY.size
+        os.pwrite(self._descriptor, b"".join(self._entries), HEADER.size + count * ENTRY.size)
+        self._entries.clear()
+
+
+def read_pending(path: Path) -> int | None:
+    """Where the uncommitted bytes of a segment start, according to its manifest."""
+    with suppress(OSError, struct.error), path.open("rb") as file:
+        (value,) = HEADER.unpack(file.read(HEADER.size))
+        return value - 1 if value else None
+    return None
+
+
+def read_entries(path: Path) -> Iterator[tuple[bytes, int, int]]:
+    """The digest, offset and length of the blocks that a manifest lists. Entries may be outdated."""
+    with suppress(FileNotFoundError):
+        data = path.read_bytes()[HEADER.size :]
+        yield from ENTRY.iter_unpack(data[: len(data) - len(data) % ENTRY.size])
 
 
 class Place(NamedTuple):
@@ -54,7 +95,7 @@ class Segment:
     def __init__(self, number: int, descriptor: Descriptor, manifest: Descriptor) -> None:
         self.number = number
         self.start = self.end = 0  # `start`: where the uncommitted bytes start
-        self._manifest = _manifests.Manifest(manifest)
+        self._manifest = Manifest(manifest)
         self._descriptor = descriptor
         self._syncing = Lock()
         self._lost: OSError | None = None
@@ -194,11 +235,11 @@ class Segments:
 
     def pending(self, number: int) -> int | None:
         """Where a writer has noted that its uncommitted bytes start."""
-        return _manifests.pending(self._manifest(number))
+        return read_pending(self._manifest(number))
 
     def listed(self, number: int) -> Iterator[tuple[bytes, int, int]]:
         """The digest, offset and length of the blocks in a segment's manifest."""
-        return _manifests.entries(self._manifest(number))
+        return read_entries(self._manifest(number))
 
     def longer_than(self, lengths: Mapping[int, int]) -> list[int]:
         """The segments that are missing in `lengths`, or whose files are longer."""

@@ -18,13 +18,11 @@ from .._cid import RAW, Cid
 from ..store import BlockStore, Tree
 from ._block_writer import Keeper
 from ._codec import Held, Shared, query, request
-from ._copy_permissions import common
 from ._machine import Download
-from ._missing_blocks import Checked
+from ._missing_blocks import Checked, require_room
 from ._model import Ask, Block
-from ._multicast_receiver import Ear
-from ._sizing import require_room
-from ._sources import KNOWN
+from ._multicast import Ear
+from ._sources import KNOWN, common
 
 PIECE = 1 << 20
 """Bytes of the largest piece: a whole block of a file, which need not be put together then."""

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
+from ...errors import ContentStoreFull
 from .._cid import RAW, Cid, cid_of
 from .._dag import Link, links
 from ..store import BlockStore, Tree
 from ._model import Block
+
+NODES_AT_ONCE = 64
+"""Nodes that are fetched together."""
+
 
 AT_ONCE = 256
 """Blocks that are looked up in the store together."""
@@ -139,3 +145,38 @@ class Walk:
         if other.realm != mine.realm:
             return False
         return not (other.readers or other.group) or (other.readers, other.group) == (mine.readers, mine.group)
+
+
+async def require_room(store: BlockStore, root: Cid, block: Callable[[Cid], Awaitable[bytes]]) -> None:
+    """Raise `ContentStoreFull` unless the store can take the content below a node.
+
+    Args:
+        block: gets a node without evicting anything.
+    """
+    data = await block(root)
+    size = len(data) + sum(link.size for link in links(root, data))
+    if await asyncio.to_thread(store.can_take, size):
+        return
+    seen, nodes, needed, checked = {root}, [root], 0, 0
+    while nodes:
+        some, nodes = nodes[-NODES_AT_ONCE:], nodes[:-NODES_AT_ONCE]
+        leaves: list[Link] = []
+        for cid, data in zip(some, await asyncio.gather(*map(block, some)), strict=True):
+            for link in links(cid, data):
+                if link.cid not in seen:
+                    seen.add(link.cid)
+                    if link.cid.codec == RAW:
+                        leaves.append(link)
+                    else:
+                        nodes.append(link.cid)
+            leaves.append(Link("", len(data), cid))
+        kept = await asyncio.to_thread(store.are_kept, [link.cid for link in leaves])
+        needed += sum(link.size for link, is_kept in zip(leaves, kept, strict=True) if not is_kept)
+        if needed > 2 * checked or not nodes:  # a check may visit every block of the store
+            checked = needed
+            if not await asyncio.to_thread(store.can_take, needed):
+                raise ContentStoreFull(
+                    f"{root} has {size:,} bytes, which do not fit into the content store {store.folder} (limit:"
+                    f" {store.limit:,} bytes) or onto its disk. Nothing was evicted. Run `agentbus content unpin` for"
+                    " what you no longer need, free disk space, or raise AGENTBUS_CONTENT_LIMIT"
+                )

@@ -10,6 +10,10 @@ from ._block_assembly import Partial
 from ._congestion_window import Pace
 from ._model import Piece
 
+NOBODY = ("?",)
+"""No agent and no role is called so."""
+
+
 AT_ONCE = 8
 """Holders that are asked at once."""
 KNOWN = 64
@@ -129,3 +133,10 @@ class Sources:
                 stores.add(store)
                 del self._spare[inbox]
                 self._active[inbox] = Source(inbox, store, now, self._number)
+
+
+def common(some: tuple[str, ...], others: tuple[str, ...]) -> tuple[str, ...]:
+    """The readers that are in both. Empty means every member of the realm, here as in a `Tree`."""
+    if not some or not others:
+        return some or others
+    return tuple(name for name in some if name in others) or NOBODY

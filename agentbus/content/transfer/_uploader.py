@@ -23,8 +23,11 @@ from ..store import BlockStore, Tree
 from ._codec import Request, piece_subject, read_request, shared_subject
 from ._congestion_window import MOST
 from ._model import UNIT, Piece
-from ._multicast_sender import Sharing, Way
-from ._served import ServedLeases
+from ._multicast import Sharing, Way
+
+LEASE_IDLE_S = 30.0
+"""Seconds without a request after which a download counts as ended."""
+
 
 BATCH = 1 << 20
 """Bytes that are read for an asker before it is the next one's turn."""
@@ -290,3 +293,38 @@ class Holder:
                 subject = shared_subject(bus.subjects, asker.root, bus.inbox, piece, size, position)
             bus.transport.send(subject, data)
             await asyncio.sleep(0)  # what is sent by itself in a turn is written without a copy
+
+
+class ServedLeases:
+    """The read leases of one holder, by the subject of each download."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._leases: dict[str, tuple[Callable[[], None], asyncio.TimerHandle]] = {}
+
+    def __contains__(self, download: str) -> bool:
+        return download in self._leases
+
+    def __len__(self) -> int:
+        return len(self._leases)
+
+    def add(self, download: str, release: Callable[[], None]) -> None:
+        """Hold a lease until `end`, or until the download falls silent."""
+        self._leases[download] = release, self._loop.call_later(LEASE_IDLE_S, self.end, download)
+
+    def renew(self, download: str) -> None:
+        """The download has sent a request."""
+        if (lease := self._leases.get(download)) is not None:
+            lease[1].cancel()
+            self.add(download, lease[0])
+
+    def end(self, download: str) -> None:
+        """The download needs nothing more from this store."""
+        if (lease := self._leases.pop(download, None)) is not None:
+            lease[1].cancel()
+            lease[0]()
+
+    def close(self) -> None:
+        """End all leases."""
+        for download in list(self._leases):
+            self.end(download)

@@ -12,8 +12,8 @@ import pytest
 from agentbus.content.store import BlockStore, Tree
 from agentbus.content.store import _block_store as blocks
 from agentbus.content.store import _segments as segments
-from agentbus.content.store._disk_reserve import SIZE, Reserve
 from agentbus.content.store._index import Index
+from agentbus.content.store._space import RESERVE_BYTES, Reserve
 from agentbus.errors import ContentFailed, ContentStoreFull
 
 from .blocks import LIMIT, add, block, stored, whole
@@ -146,7 +146,7 @@ def test_reserve_lets_a_full_disk_be_emptied(tmp_path: Path) -> None:
 
     assert reserve.lend(remove) == "removed"
     assert tried == [True, False]
-    assert (tmp_path / "reserve").stat().st_size == SIZE
+    assert (tmp_path / "reserve").stat().st_size == RESERVE_BYTES
 
 
 def test_a_store_opens_on_a_full_disk_and_keeps_a_part_of_its_reserve(tmp_path, monkeypatch):
@@ -160,7 +160,7 @@ def test_a_store_opens_on_a_full_disk_and_keeps_a_part_of_its_reserve(tmp_path, 
         return Index(*arguments, **options)
 
     def allocate(descriptor, _, size):
-        if size == SIZE:
+        if size == RESERVE_BYTES:
             raise OSError(28, "No space left on device")
         os.ftruncate(descriptor, size)
 
@@ -170,4 +170,4 @@ def test_a_store_opens_on_a_full_disk_and_keeps_a_part_of_its_reserve(tmp_path, 
     assert whole(store, "a")
     store.remove(root)
     store.close()
-    assert (stored(tmp_path), (tmp_path / "reserve").stat().st_size) == (0, SIZE * 7 // 8)
+    assert (stored(tmp_path), (tmp_path / "reserve").stat().st_size) == (0, RESERVE_BYTES * 7 // 8)

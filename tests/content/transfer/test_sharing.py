@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from agentbus.content._cid import RAW, cid_of
 from agentbus.content.transfer._model import UNIT, Piece
-from agentbus.content.transfer._multicast_sender import BEHIND_S, GONE_S, Sharing, Way
+from agentbus.content.transfer._multicast import BEHIND_S, GONE_S, Sharing, Way
 
 BLOCK = 8 * UNIT
 ONE = Piece(cid_of(RAW, b"one"), 0, 4 * UNIT)
