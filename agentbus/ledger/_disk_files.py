@@ -7,7 +7,6 @@ of the last segment was not acknowledged, and is cut off when the log is opened.
 
 from __future__ import annotations
 
-import errno
 import os
 import struct
 import threading
@@ -17,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from .._file_operations import lock, open_locked, replace_file, sync_path
 from ..errors import LedgerInvalid, StorageFailed
 from ._bounded_reads import content_of
 from ._store import JOURNAL, Batch
@@ -65,21 +65,16 @@ class Disk:
 
     def open(self) -> None:
         """Locks the folder for this process. Raises `LedgerInvalid` if another has it."""
-        import fcntl
-
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.turn_journal()  # of a life that ended without closing: what it wrote is read anew
         if self._lock is not None:
             return
-        lock = os.open(self.root / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._lock = open_locked(self.root / LOCK)
         except OSError as error:
-            os.close(lock)
-            if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
-                raise StorageFailed(f"{self.root}: {error.strerror}") from None
-            raise LedgerInvalid(f"{self.root} is being written by another process: a log has one writer") from None
-        self._lock = lock
+            raise StorageFailed(f"{self.root}: {error.strerror}") from None
+        if self._lock is None:
+            raise LedgerInvalid(f"{self.root} is being written by another process: a log has one writer")
         self._sync_at_once = syncing_all(self.root)
         self._folder = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
@@ -97,18 +92,17 @@ class Disk:
     def is_written(self) -> bool:
         """Whether a process writes here now."""
         try:
-            import fcntl
-
-            lock = os.open(self.root / LOCK, os.O_RDONLY | os.O_CLOEXEC)
-        except (ImportError, OSError):
+            descriptor = os.open(self.root / LOCK, os.O_RDONLY)
+        except OSError:
             return False
         try:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            return not lock(descriptor, shared=True)
+        except ImportError:  # Without file locks, as on Windows, no process can open a log for writing.
+            return False
         except OSError:
             return True
         finally:
-            os.close(lock)
-        return False
+            os.close(descriptor)
 
     # -- files -----------------------------------------------------------------------------------------------------
 
@@ -138,7 +132,7 @@ class Disk:
             if self._sync_at_once is not None and self._folder is not None:
                 self._sync_at_once(self._folder)
             else:
-                list(self._pool.map(_sync_file, unsettled))
+                list(self._pool.map(sync_path, unsettled))
                 self._sync_folders({path.parent for path in unsettled})
 
     def write(self, files: Sequence[File]) -> None:
@@ -154,20 +148,12 @@ class Disk:
         if target.parent not in made:
             target.parent.mkdir(parents=True, exist_ok=True)
             made.add(target.parent)
-        fresh = f"{target}{TEMPORARY}"
-        descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        try:
-            _write_all(descriptor, content)
-            if sync:
-                os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-        os.replace(fresh, target)
+        replace_file(target, content, sync=sync, temporary=f"{target}{TEMPORARY}")
 
     def _sync_folders(self, folders: set[Path]) -> None:
         if self._sync:
             for each in {above for folder in folders for above in (folder, *folder.parents) if self._holds(above)}:
-                _sync_file(each)
+                sync_path(each)
 
     def _holds(self, folder: Path) -> bool:
         return folder == self.root or self.root in folder.parents
@@ -298,15 +284,6 @@ def _goes_on(content: bytes, at: int) -> bool:
             if left < 0 or zlib.crc32(view[begin + _HEAD.size : end]) == check:
                 return True
     return False
-
-
-def _sync_file(path: Path) -> None:
-    """A file, or a folder's names."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _write_all(descriptor: int, content: bytes) -> None:

@@ -7,8 +7,6 @@ appears in no `repr`, error or log.
 from __future__ import annotations
 
 import json
-import os
-import tempfile
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -16,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
+from .._file_operations import replace_file, sync_path
 from .._subjects import check_name
 from ..errors import ConfigurationError, SubjectError, Unauthorized
 from ._codec import decode_enrolment
@@ -245,30 +244,11 @@ def write_secret(path: Path | str, text: str) -> None:
     """Into a file of mode 0600, replaced in one step. Raises `ConfigurationError`."""
     path = Path(path)
     try:
-        handle, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")  # mode 0600
-        try:
-            with os.fdopen(handle, "w", encoding="utf-8") as file:
-                file.write(text)
-                file.flush()
-                os.fsync(file.fileno())
-            os.replace(name, path)
-            _sync_folder(path.parent)
-        except BaseException:
-            with suppress(OSError):
-                os.unlink(name)
-            raise
+        replace_file(path, text.encode())
     except OSError as error:
         raise ConfigurationError(f"can't write {path}: {error.strerror}") from None
-
-
-def _sync_folder(folder: Path) -> None:
-    """The file's new name is on the disk, too, where folders can be synced."""
-    with suppress(OSError):
-        handle = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
+    with suppress(OSError):  # Some file systems cannot sync a folder.
+        sync_path(path.parent)
 
 
 def read_secret(path: Path | str, remedy: str) -> str:

@@ -11,9 +11,11 @@ import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from itertools import count
 from time import monotonic
 from typing import Protocol
 
+from .._backoff import backoff_s
 from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability._loggers import get_logger
@@ -307,8 +309,7 @@ class Renewal:
         config = self._config
         enrolled = self._holder.credentials.enrolled
         longest = max(config.retry_s, (enrolled.expires_s - enrolled.issued_s) / 10)
-        pause = config.retry_s
-        while True:
+        for step in count():
             held = self._holder.credentials
             left_s = held.enrolled.expires_s - self._clock()
             log = self._log.bind(node=held.enrolled.node, realm=held.realm.realm, left_s=round(left_s, 1))
@@ -322,7 +323,6 @@ class Renewal:
                     )
                 else:
                     longest = min(longest, COME_BACK_S)
-                    pause = min(pause, longest)
                     fresh = await self._holder.come_back()
                 await self._holder.take(fresh, timeout_s=config.timeout_s)
                 log.info("identity renewed", until_s=fresh.enrolled.expires_s)
@@ -331,8 +331,7 @@ class Renewal:
                 log.warning("identity not renewed", why=str(error), error=type(error).__name__)
             except Exception as error:
                 log.error("renewing raised", error=type(error).__name__, **traced(error))
-            rest_s = self._rng.uniform(pause / 2, pause)
+            rest_s = backoff_s(step, config.retry_s, longest, random=self._rng.random, jitter=(0.5, 1.0))
             if left_s > 0:  # it may come back for some days only
                 rest_s = min(rest_s, left_s + config.retry_s)
             await asyncio.sleep(rest_s)
-            pause = min(2 * pause, longest)

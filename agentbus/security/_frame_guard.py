@@ -29,6 +29,7 @@ from .._subjects import check_name
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFailed, SubjectError, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Repeated, Transport
+from ._codec import decode_enrolment
 from ._content_attestation import Attester
 from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, verified_enrolment
 from ._graylist_sampling import Isolated
@@ -477,6 +478,4 @@ def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:
 
 def _valid_s(signed: bytes) -> float:
     """A time at which the enrolment is valid by its own words."""
-    from ._codec import decode_enrolment
-
     return float(decode_enrolment(signed[SIGNATURE_BYTES:]).issued_s)

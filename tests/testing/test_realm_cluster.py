@@ -12,7 +12,8 @@ from agentbus import Node
 from agentbus.errors import AgentBusError, ServerFailed
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller._service import Enroller
-from agentbus.security.realm._folder import ENROLLER, RealmFolder, create
+from agentbus.security.realm._creation import create
+from agentbus.security.realm._folder import ENROLLER, RealmFolder
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster

@@ -37,7 +37,8 @@ def serve_secure(arguments: Namespace) -> int:
 
 
 def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
-    from agentbus.security.realm._folder import RealmFolder, create
+    from agentbus.security.realm._creation import create
+    from agentbus.security.realm._folder import RealmFolder
     from agentbus.security.realm._server_config import ServerLimits
     from agentbus.security.realm._state import REALM
     from agentbus.transports.embedded._server_guardian import free_port

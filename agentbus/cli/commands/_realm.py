@@ -82,7 +82,7 @@ def _init_words(parser: ArgumentParser) -> None:
 def _init(arguments: Namespace) -> int:
     from time import time
 
-    from agentbus.security.realm._folder import create
+    from agentbus.security.realm._creation import create
 
     realm = create(
         arguments.folder,

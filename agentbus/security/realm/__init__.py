@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ._folder import RealmFolder, create
+    from ._creation import create
+    from ._folder import RealmFolder
     from ._identity_issuer import Wanted
     from ._permissions import Layout
     from ._server_process import serve_realm
@@ -15,7 +16,8 @@ else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "agentbus.security.realm._folder": ("RealmFolder", "create"),
+            "agentbus.security.realm._folder": ("RealmFolder",),
+            "agentbus.security.realm._creation": ("create",),
             "agentbus.security.realm._identity_issuer": ("Wanted",),
             "agentbus.security.realm._permissions": ("Layout",),
             "agentbus.security.realm._server_process": ("serve_realm",),

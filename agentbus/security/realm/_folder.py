@@ -15,11 +15,10 @@ derives ``accounts.conf`` and ``account.jwt`` anew from ``realm.json`` and the k
 from __future__ import annotations
 
 import json
-import secrets
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -30,15 +29,14 @@ from .._model import Token
 from ..electorate._codec import MAX_SEATS
 from ..electorate._model import VOTERS, Member
 from . import _server_config as server_files
-from ._account_exports import exports_of, imports_of
-from ._admission_config import Demands, write_demands
-from ._certificates import authority, check_host, end_of, hosts_of, server_certificate
+from ._account_jwts import MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
+from ._certificates import hosts_of
 from ._folder_lock import locked
-from ._identity_issuer import LONGEST_S, Wanted, issue_with_reentry
-from ._jwt import AccountLimits, account_claims, encode, operator_claims, revocations, signing_keys, system_user_claims
-from ._permissions import ROLES, Layout, permissions
+from ._identity_issuer import Wanted, issue_with_reentry
+from ._jwt import revocations, signing_keys
+from ._permissions import Layout
 from ._registry_file import open_books
-from ._server_config import ServerLimits
+from ._server_folders import ServerFolders, host_of, hosts_of_servers
 from ._state import REALM, RealmState, read_state
 
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
@@ -51,17 +49,6 @@ FOR_EVER_S = (1 << 32) - 1
 LOCK = "realm.lock"
 LOCK_S = 30.0
 """Seconds to wait for another command that uses the folder."""
-MOVE_S = 86400
-"""Seconds that moving a realm's data into a cluster may take."""
-SYSTEM_S = 300
-"""Validity in seconds of the system account's user, by which the operator's commands reach the servers."""
-
-_README = """The keys of this realm's operator, of its accounts and of its certificate authority.
-
-Who has them can do everything in the realm. They are needed for the operator's acts only: agentbus identity revoke,
-agentbus realm rotate, agentbus realm push. Move this folder to a medium that is offline, and back for these acts.
-Neither servers nor enrollers nor nodes need it.
-"""
 
 
 class RealmFolder:
@@ -75,6 +62,7 @@ class RealmFolder:
     def __init__(self, folder: Path | str) -> None:
         self.folder = Path(folder)
         self.state = read_state(self.folder)
+        self._servers = ServerFolders(self.folder / "servers")
 
     @property
     def public(self) -> RealmFile:
@@ -93,7 +81,7 @@ class RealmFolder:
 
     def server(self, number: int = 1) -> Path:
         """The folder of a server, to start it in: ``nats-server -c server.conf``."""
-        return self.folder / "servers" / str(number)
+        return self._servers.server(number)
 
     def offline(self, name: str, kind: Kind) -> KeyPair:
         """A key of ``offline/``. Raises `ConfigurationError`."""
@@ -109,22 +97,7 @@ class RealmFolder:
 
     def account_jwt(self, now_s: int) -> str:
         """The users' account as a JWT, signed by the operator now."""
-        state = self.state
-        allowed = permissions(state.layout)
-        scopes = [(key, role, allowed[role]) for role, keys in state.public.roles.items() for key in keys]
-        nothing_stored = AccountLimits(disk_bytes=0, memory_bytes=0)
-        streams = self.offline("streams", Kind.ACCOUNT).public
-        former = [(former.key, former.role, former.until_s) for former in state.public.former]
-        claims = account_claims(
-            state.public.account,
-            state.public.realm,
-            nothing_stored,
-            scopes,
-            state.revoked,
-            former,
-            imports=imports_of(state.public.realm, streams),
-        )
-        return encode(claims, self.offline("operator", Kind.OPERATOR), now_s)
+        return users_account_jwt(self.state, self.offline, now_s)
 
     def write(self, state: RealmState, now_s: int) -> str:
         """Stores a new state, and the files that follow from it; returns the account's new JWT."""
@@ -134,7 +107,7 @@ class RealmFolder:
         jwt = self.account_jwt(now_s)
         text = self.accounts(jwt, now_s, full=state.servers > 1)
         told = json.dumps(state.as_json(), indent=1) + "\n"
-        write_secret(self.folder / "servers" / server_files.ACCOUNTS, text)
+        write_secret(self._servers.path / server_files.ACCOUNTS, text)
         for folder in (self.enroller, self.folder):
             write_secret(folder / REALM, told)
         write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
@@ -145,12 +118,7 @@ class RealmFolder:
 
     def streams_jwt(self, now_s: int, *, servers: int = 0, connections: int = 0) -> str:
         """The streams' account as a JWT, signed by the operator now; see `accounts`."""
-        realm, servers = self.public.realm, servers or self.state.servers
-        room = self.state.disk_bytes * servers  # each copy of a stream counts
-        limits = AccountLimits(connections=connections, disk_bytes=room, memory_bytes=256 << 20)
-        key = self.offline("streams", Kind.ACCOUNT).public
-        claims = account_claims(key, f"{realm}-streams", limits, exports=exports_of(realm))
-        return encode(claims, self.offline("operator", Kind.OPERATOR), now_s)
+        return streams_account_jwt(self.state, self.offline, now_s, servers=servers, connections=connections)
 
     def accounts(self, jwt: str, now_s: int, *, full: bool, servers: int = 0, connections: int = 0) -> str:
         """The text of ``accounts.conf``.
@@ -161,20 +129,8 @@ class RealmFolder:
             servers: the number of servers whose storage the streams may use; by default all of the realm.
             connections: how many clients the streams' account accepts: none, except while its data is moved.
         """
-        public, state = self.public, self.state
-        operator = self.offline("operator", Kind.OPERATOR)
-        system = account_claims(public.system_account, "SYS", AccountLimits(disk_bytes=0, memory_bytes=0))
-        own = encode(
-            operator_claims(public.operator, f"{public.realm}-operator", public.system_account), operator, state.made_s
-        )
-        jwts = {
-            public.account: jwt,
-            public.system_account: encode(system, operator, now_s),
-            self.offline("streams", Kind.ACCOUNT).public: self.streams_jwt(
-                now_s, servers=servers, connections=connections
-            ),
-        }
-        return server_files.accounts(own, public.system_account, jwts, full=full)
+        streams = self.streams_jwt(now_s, servers=servers, connections=connections)
+        return accounts_config(self.state, self.offline, now_s, users_jwt=jwt, streams_jwt=streams, full=full)
 
     @contextmanager
     def _alone(self) -> Generator[None]:
@@ -240,9 +196,8 @@ class RealmFolder:
             self._enroll_own(role, now_s)
         fresh = KeyPair.create(Kind.ACCOUNT)
         keys = (fresh.public, *(public.roles[role][:1] if keep else ()))
-        gone = [
-            FormerIssuer(key=key, role=role, until_s=now_s + 1) for key in public.roles[role][1:]
-        ]  # the second is over
+        # The old keys count until the end of the current second.
+        gone = [FormerIssuer(key=key, role=role, until_s=now_s + 1) for key in public.roles[role][1:]]
         former = [*public.former, *gone] if keep else [each for each in public.former if each.role != role]
         former = [each for each in former if each.until_s > now_s - FORMER_S][-MAX_FORMER:]
         write_secret(self.enroller / "roles" / f"{role}.nk", fresh.reveal_seed() + "\n")
@@ -271,7 +226,7 @@ class RealmFolder:
     @property
     def certificate(self) -> str:
         """The servers' certificate, PEM. Raises `ConfigurationError`."""
-        return read_secret(self.folder / "servers" / "tls" / "server.pem", "agentbus realm renew makes one")
+        return self._servers.certificate()
 
     def renew(self, now_s: int, hosts: Sequence[str] = ()) -> datetime:
         """Makes a new key and certificate for the servers, by the same authority; returns the end of its validity.
@@ -282,31 +237,25 @@ class RealmFolder:
             hosts: the servers' names or addresses from now on, one each, or one for all; by default as before. The
                 certificate includes the former ones, which enrolled nodes know until their renewal.
         """
-        ca_key = read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this act")
+        ca_key = self._ca_key()
         if hosts:
             self._move(hosts, now_s)
-        names = list(dict.fromkeys([*hosts, *hosts_of(self.certificate)]))
-        now = datetime.fromtimestamp(now_s, UTC)
-        certificate, key = server_certificate(self.public.ca, ca_key, names, now)
-        for name, text in (("server.key", key), ("server.pem", certificate)):
-            write_secret(self.folder / "servers" / "tls" / name, text)
-        return end_of(certificate)
+        return self._servers.renew_certificate(self.public.ca, ca_key, hosts, now_s)
+
+    def _ca_key(self) -> str:
+        return read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this command")
 
     def _move(self, hosts: Sequence[str], now_s: int) -> None:
         """Changes the names by which members, and the servers of a cluster, reach the servers."""
-        each = _hosts_of_servers(hosts, self.state.servers)
+        each = hosts_of_servers(hosts, self.state.servers)
         with self._alone():
-            urls = [f"tls://{_bracketed(host)}:{_port(url)}" for host, url in zip(each, self.public.urls, strict=True)]
-            for number in range(1, self.state.servers + 1):
-                path = self.server(number) / "server.conf"
-                text = read_secret(path, "agentbus realm init makes one")
-                write_secret(path, server_files.with_hosts(text, [*map(_bracketed, each)]))
-            self.write(replace(self.state, public=replace(self.public, urls=tuple(urls))), now_s)
+            urls = self._servers.set_hosts(each, self.public.urls)
+            self.write(replace(self.state, public=replace(self.public, urls=urls)), now_s)
 
     def check_growth(self, servers: int, hosts: Sequence[str]) -> None:
         """Raises `ConfigurationError` if `grow` could not do this."""
-        _hosts_of_servers(hosts or [host_of(self.public.urls[0])], servers)
-        read_secret(self.folder / "offline" / "ca.key", "bring offline/ back for this act")
+        hosts_of_servers(hosts or [host_of(self.public.urls[0])], servers)
+        self._ca_key()
         hosts_of(self.certificate)
 
     def grow(self, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> None:
@@ -317,39 +266,20 @@ class RealmFolder:
             hosts: their names or addresses, one each, or one for all; by default that of the first.
             listen: the address to listen on; by default that of the first.
         """
-        first, port = self.public.urls[0], int(_port(self.public.urls[0]))
-        each = _hosts_of_servers(hosts or [host_of(first)], servers)
-        ports = [port + number if each[number] == each[0] else port for number in range(servers)]
-        text = read_secret(self.server() / "server.conf", "agentbus realm init makes one")
-        routes = [f"{_bracketed(host)}:{at + 2000}" for host, at in zip(each, ports, strict=True)]
-        for number, at in enumerate(ports):
-            folder = self.server(number + 1)
-            folder.mkdir(mode=0o700, exist_ok=True)
-            member = server_files.in_cluster(
-                text,
-                name=f"{self.public.realm}-{number + 1}",
-                port=at,
-                cluster=self.public.realm,
-                routes=routes,
-                listen=listen,
-            )
-            write_secret(folder / "server.conf", member)
-        urls = tuple(f"tls://{_bracketed(host)}:{at}" for host, at in zip(each, ports, strict=True))
+        first = self.public.urls[0]
+        each = hosts_of_servers(hosts or [host_of(first)], servers)
+        urls = self._servers.form_cluster(self.public.realm, each, first, listen)
         with self._alone():
             self.write(replace(self.state, servers=servers, public=replace(self.public, urls=urls)), now_s)
         self.renew(now_s, each)
 
     def streams_user(self, now_s: int) -> tuple[KeyPair, str]:
         """A user of the streams' account, for moving its data: its key, and its JWT."""
-        pair = KeyPair.create()
-        claims = system_user_claims(pair.public, "operator", now_s + MOVE_S)
-        return pair, encode(claims, self.offline("streams", Kind.ACCOUNT), now_s)
+        return temporary_user(self.offline("streams", Kind.ACCOUNT), now_s, MOVE_S)
 
     def system_user(self, now_s: int) -> tuple[KeyPair, str]:
         """A user of the system account, for one command: its key, and its JWT."""
-        pair = KeyPair.create()
-        claims = system_user_claims(pair.public, "operator", now_s + SYSTEM_S)
-        return pair, encode(claims, self.offline("system", Kind.ACCOUNT), now_s)
+        return temporary_user(self.offline("system", Kind.ACCOUNT), now_s, SYSTEM_S)
 
     def enroll(self, pair: KeyPair, wanted: Wanted, now_s: int, valid_s: int) -> Credentials:
         """Enrolls a key by hand, with the role's signing key. The node's name belongs to this key from now on. An
@@ -402,135 +332,3 @@ class RealmFolder:
 def signing_key(enroller: Path, role: str) -> KeyPair:
     """A role's present signing key, in an enroller's folder. Raises `ConfigurationError`."""
     return KeyPair.load(enroller / "roles" / f"{role}.nk", Kind.ACCOUNT)
-
-
-def create(
-    folder: Path | str,
-    layout: Layout,
-    *,
-    now_s: int,
-    hosts: Sequence[str] = ("127.0.0.1",),
-    port: int = 4222,
-    ports: Sequence[int] = (),
-    servers: int = 1,
-    listen: str = "127.0.0.1",
-    limits: ServerLimits | None = None,
-    log: str = "",
-    admission: Demands | None = None,
-) -> RealmFolder:
-    """Creates a realm.
-
-    Args:
-        folder: its path, which must not hold a realm yet.
-        layout: its name, and its buckets, jobs and ledgers.
-        now_s: seconds since 1970.
-        hosts: the servers' names or addresses, one each, or one for all. They are in the certificate.
-        port: of the first server; the others have the next ones where they share a host.
-        ports: of each server, in place of `port`.
-        servers: how many; more than 1 form a cluster.
-        listen: the address that servers listen on.
-        limits: of each server.
-        log: the servers' log file, relative to their folder; empty for standard error.
-        admission: the conditions for newcomers; by default the join key.
-
-    Raises:
-        ConfigurationError: there is a realm already, or a value is not valid.
-    """
-    folder = Path(folder)
-    if (folder / REALM).exists():
-        raise ConfigurationError(f"{folder} holds a realm already: it is not overwritten")
-    if not 1 <= servers <= 9:
-        raise ConfigurationError("a realm has 1 to 9 servers")
-    each = _hosts_of_servers(hosts, servers)
-    for name in ("", "offline", "servers", "servers/tls", "enroller", "enroller/roles"):
-        (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
-        (folder / name).chmod(0o700)
-    ca = _keys(folder, layout.realm, hosts, now_s)
-    operator, account, system = (
-        KeyPair.load(folder / "offline" / f"{name}.nk", kind)
-        for name, kind in (("operator", Kind.OPERATOR), ("account", Kind.ACCOUNT), ("system", Kind.ACCOUNT))
-    )
-    shared = len(hosts) == 1
-    numbers = [*ports] or [port + number if shared else port for number in range(servers)]
-    routes = [number + 2000 for number in numbers] if not ports else [*ports[servers:]] or [p + 2000 for p in ports]
-    public = RealmFile(
-        realm=layout.realm,
-        operator=operator.public,
-        account=account.public,
-        system_account=system.public,
-        roles={role: (signing_key(folder / "enroller", role).public,) for role in ROLES},
-        urls=tuple(f"tls://{_bracketed(host)}:{at}" for host, at in zip(each, numbers, strict=False)),
-        ca=ca,
-    )
-    limits = limits or ServerLimits()
-    for number in range(servers):
-        where = folder / "servers" / str(number + 1)
-        where.mkdir(mode=0o700, exist_ok=True)
-        text = server_files.server(
-            name=f"{layout.realm}-{number + 1}",
-            host=listen,
-            port=numbers[number],
-            limits=limits,
-            cluster=layout.realm if servers > 1 else "",
-            cluster_port=routes[number],
-            routes=[f"{_bracketed(host)}:{at}" for host, at in zip(each, routes, strict=False)],
-            log=log,
-        )
-        write_secret(where / "server.conf", text)
-    state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
-    write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")
-    write_demands(folder / "enroller", admission or Demands())
-    made = RealmFolder(folder)
-    made.write(state, now_s)
-    _identities(made, now_s)
-    return made
-
-
-def _keys(folder: Path, realm: str, hosts: Sequence[str], now_s: int) -> str:
-    """Makes all keys and certificates; returns the authority's certificate."""
-    offline = folder / "offline"
-    write_secret(offline / "README", _README)
-    KeyPair.create(Kind.OPERATOR).save(offline / "operator.nk")
-    for name in ("account", "streams", "system"):
-        KeyPair.create(Kind.ACCOUNT).save(offline / f"{name}.nk")
-    for role in ROLES:
-        KeyPair.create(Kind.ACCOUNT).save(folder / "enroller" / "roles" / f"{role}.nk")
-    write_secret(folder / "enroller" / JOIN_KEY, secrets.token_urlsafe(32) + "\n")
-    now = datetime.fromtimestamp(now_s, UTC)
-    ca, ca_key = authority(realm, now)
-    names = list(dict.fromkeys([*hosts, "localhost", "127.0.0.1"]))
-    certificate, key = server_certificate(ca, ca_key, names, now)
-    write_secret(offline / "ca.key", ca_key)
-    for name, text in (("ca.pem", ca), ("server.pem", certificate), ("server.key", key)):
-        write_secret(folder / "servers" / "tls" / name, text)
-    return ca
-
-
-def _identities(realm: RealmFolder, now_s: int) -> None:
-    """Makes the enroller's identity, and the one that may only ask for an enrolment."""
-    for role, path, names in (("joiner", realm.joiner, ()), ("enroller", realm.enroller / ENROLLER, ("enroller",))):
-        pair = KeyPair.create()
-        wanted = Wanted(key=pair.key, node=role, role=role, names=names)
-        realm.enroll(pair, wanted, now_s, min(JOINER_S, LONGEST_S)).save(path)
-
-
-def _hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:
-    """The host of each server. Raises `ConfigurationError`."""
-    if len(hosts) not in (1, servers):
-        raise ConfigurationError(f"{len(hosts)} hosts for {servers} servers: name one for all, or one for each")
-    for host in hosts:
-        check_host(host)
-    return [*hosts] * servers if len(hosts) == 1 else [*hosts]
-
-
-def _port(url: str) -> str:
-    return url.rpartition(":")[2]
-
-
-def host_of(url: str) -> str:
-    """The host of a server's URL, an address of version 6 without its brackets."""
-    return url.removeprefix("tls://").rpartition(":")[0].strip("[]")
-
-
-def _bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host else host

@@ -8,6 +8,7 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
 
+from ..._file_operations import lock
 from ...errors import Busy, ConfigurationError
 
 PAUSE_S = 0.005
@@ -20,22 +21,16 @@ def locked(path: Path, what: str, wait_s: float) -> Generator[None]:
     Raises:
         ConfigurationError: the lock's file can't be made. Busy: another process has had it for `wait_s`.
     """
-    import fcntl
-
     try:
-        lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise ConfigurationError(f"can't write to {path.parent}: {error.strerror}") from None
     try:
         until = time.monotonic() + wait_s
-        while True:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() > until:
-                    raise Busy(f"another process has had {what} for {wait_s:g} s: try again") from None
-                time.sleep(PAUSE_S)
+        while not lock(descriptor):
+            if time.monotonic() > until:
+                raise Busy(f"another process has had {what} for {wait_s:g} s: try again")
+            time.sleep(PAUSE_S)
         yield
     finally:
-        os.close(lock)
+        os.close(descriptor)

@@ -19,7 +19,8 @@ from ...transports._interface import Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._keys import KeyPair, Kind
 from .._tls import trusting
-from ._folder import SYSTEM_S, RealmFolder
+from ._account_jwts import SYSTEM_S
+from ._folder import RealmFolder
 from ._identity_issuer import Wanted, issue
 from ._jwt import decode
 

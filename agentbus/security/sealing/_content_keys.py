@@ -18,7 +18,7 @@ from ._recipient_encryption import seal, unseal
 
 def sealed_key(key: bytes, *, epoch: Epoch, sender: KeyPair) -> bytes:
     """Encrypts a key for each member of an epoch."""
-    context = _context(epoch.group)
+    context = _content_context(epoch.group)
     keys = (seal(EpochKey(key=key), to=member, sender=sender, context=context) for member in sorted(epoch.members))
     return bound(each.SerializeToString() for each in keys)
 
@@ -40,9 +40,9 @@ def unsealed_key(sealed: bytes, *, group: str, pair: KeyPair) -> bytes | None:
         except DecodeError:
             raise Unauthorized(f"content with damaged keys of group {group!r}: get its address again") from None
         if mine.to == pair.key:
-            return unseal(mine, EpochKey, pair, context=_context(group)).key
+            return unseal(mine, EpochKey, pair, context=_content_context(group)).key
     return None
 
 
-def _context(group: str) -> str:
+def _content_context(group: str) -> str:
     return f"content of {group}"

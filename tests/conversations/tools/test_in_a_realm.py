@@ -10,7 +10,7 @@ from agentbus import Agent, Node
 from agentbus.conversations.tools import as_tool, find, tool
 from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm._folder import create
+from agentbus.security.realm._creation import create
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster

@@ -18,7 +18,8 @@ from agentbus.errors import ConfigurationError, ServerFailed, Unauthorized
 from agentbus.security._credentials import read_secret, write_secret
 from agentbus.security._tls import trusting
 from agentbus.security.realm._certificates import SERVER_DAYS, end_of, hosts_of, server_certificate
-from agentbus.security.realm._folder import RealmFolder, create
+from agentbus.security.realm._creation import create
+from agentbus.security.realm._folder import RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._server_updates import push, reload
 from tests.cli.commands import agentbus, end, line, running

@@ -16,7 +16,8 @@ from agentbus import Node
 from agentbus.errors import AgentBusError, AgentStopped, ConfigurationError, Refused, StorageFailed, Unauthorized
 from agentbus.security.realm import _cluster_migration as growing
 from agentbus.security.realm._cluster_migration import grow
-from agentbus.security.realm._folder import RealmFolder, create
+from agentbus.security.realm._creation import create
+from agentbus.security.realm._folder import RealmFolder
 from agentbus.security.realm._layout_changes import beside, without
 from agentbus.security.realm._permissions import Layout, permissions
 from agentbus.security.realm._server_updates import delete_data, push

@@ -15,7 +15,7 @@ from agentbus.agents._context import Context
 from agentbus.errors import AgentStopped, ConfigurationError, Unauthorized
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.security.enroller._stream_specs import stream_specs
-from agentbus.security.realm._folder import create
+from agentbus.security.realm._creation import create
 from agentbus.security.realm._permissions import Layout
 from agentbus.sharding import Journal, Outcome, collect
 from agentbus.storage import Bucket

@@ -1,0 +1,139 @@
+"""Create the folder of a new realm, with its keys, certificates, server configurations and first identities."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+
+from ...errors import ConfigurationError
+from .._credentials import RealmFile, write_secret
+from .._keys import KeyPair, Kind
+from . import _server_config as server_files
+from ._admission_config import Demands, write_demands
+from ._certificates import authority, server_certificate
+from ._folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
+from ._identity_issuer import LONGEST_S, Wanted
+from ._permissions import ROLES, Layout
+from ._server_config import ServerLimits
+from ._server_folders import address, hosts_of_servers
+from ._state import REALM, RealmState
+
+_README = """The keys of this realm's operator, of its accounts and of its certificate authority.
+
+Who has them can do everything in the realm. They are needed for the operator's acts only: agentbus identity revoke,
+agentbus realm rotate, agentbus realm push. Move this folder to a medium that is offline, and back for these acts.
+Neither servers nor enrollers nor nodes need it.
+"""
+
+
+def create(
+    folder: Path | str,
+    layout: Layout,
+    *,
+    now_s: int,
+    hosts: Sequence[str] = ("127.0.0.1",),
+    port: int = 4222,
+    ports: Sequence[int] = (),
+    servers: int = 1,
+    listen: str = "127.0.0.1",
+    limits: ServerLimits | None = None,
+    log: str = "",
+    admission: Demands | None = None,
+) -> RealmFolder:
+    """Creates a realm.
+
+    Args:
+        folder: its path, which must not hold a realm yet.
+        layout: its name, and its buckets, jobs and ledgers.
+        now_s: seconds since 1970.
+        hosts: the servers' names or addresses, one each, or one for all. They are in the certificate.
+        port: of the first server; the others have the next ones where they share a host.
+        ports: of each server, in place of `port`.
+        servers: how many; more than 1 form a cluster.
+        listen: the address that servers listen on.
+        limits: of each server.
+        log: the servers' log file, relative to their folder; empty for standard error.
+        admission: the conditions for newcomers; by default the join key.
+
+    Raises:
+        ConfigurationError: there is a realm already, or a value is not valid.
+    """
+    folder = Path(folder)
+    if (folder / REALM).exists():
+        raise ConfigurationError(f"{folder} holds a realm already: it is not overwritten")
+    if not 1 <= servers <= 9:
+        raise ConfigurationError("a realm has 1 to 9 servers")
+    each = hosts_of_servers(hosts, servers)
+    for name in ("", "offline", "servers", "servers/tls", "enroller", "enroller/roles"):
+        (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        (folder / name).chmod(0o700)
+    ca = _keys(folder, layout.realm, hosts, now_s)
+    operator, account, system = (
+        KeyPair.load(folder / "offline" / f"{name}.nk", kind)
+        for name, kind in (("operator", Kind.OPERATOR), ("account", Kind.ACCOUNT), ("system", Kind.ACCOUNT))
+    )
+    shared = len(hosts) == 1
+    numbers = [*ports] or [port + number if shared else port for number in range(servers)]
+    routes = [number + 2000 for number in numbers] if not ports else [*ports[servers:]] or [p + 2000 for p in ports]
+    public = RealmFile(
+        realm=layout.realm,
+        operator=operator.public,
+        account=account.public,
+        system_account=system.public,
+        roles={role: (signing_key(folder / "enroller", role).public,) for role in ROLES},
+        urls=tuple(f"tls://{address(host, at)}" for host, at in zip(each, numbers, strict=False)),
+        ca=ca,
+    )
+    limits = limits or ServerLimits()
+    for number in range(servers):
+        where = folder / "servers" / str(number + 1)
+        where.mkdir(mode=0o700, exist_ok=True)
+        text = server_files.server(
+            name=f"{layout.realm}-{number + 1}",
+            host=listen,
+            port=numbers[number],
+            limits=limits,
+            cluster=layout.realm if servers > 1 else "",
+            cluster_port=routes[number],
+            routes=[address(host, at) for host, at in zip(each, routes, strict=False)],
+            log=log,
+        )
+        write_secret(where / "server.conf", text)
+    state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
+    write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")
+    write_demands(folder / "enroller", admission or Demands())
+    made = RealmFolder(folder)
+    made.write(state, now_s)
+    _identities(made, now_s)
+    return made
+
+
+def _keys(folder: Path, realm: str, hosts: Sequence[str], now_s: int) -> str:
+    """Makes all keys and certificates; returns the authority's certificate."""
+    offline = folder / "offline"
+    write_secret(offline / "README", _README)
+    KeyPair.create(Kind.OPERATOR).save(offline / "operator.nk")
+    for name in ("account", "streams", "system"):
+        KeyPair.create(Kind.ACCOUNT).save(offline / f"{name}.nk")
+    for role in ROLES:
+        KeyPair.create(Kind.ACCOUNT).save(folder / "enroller" / "roles" / f"{role}.nk")
+    write_secret(folder / "enroller" / JOIN_KEY, secrets.token_urlsafe(32) + "\n")
+    now = datetime.fromtimestamp(now_s, UTC)
+    ca, ca_key = authority(realm, now)
+    names = list(dict.fromkeys([*hosts, "localhost", "127.0.0.1"]))
+    certificate, key = server_certificate(ca, ca_key, names, now)
+    write_secret(offline / "ca.key", ca_key)
+    for name, text in (("ca.pem", ca), ("server.pem", certificate), ("server.key", key)):
+        write_secret(folder / "servers" / "tls" / name, text)
+    return ca
+
+
+def _identities(realm: RealmFolder, now_s: int) -> None:
+    """Makes the enroller's identity, and the one that may only ask for an enrolment."""
+    for role, path, names in (("joiner", realm.joiner, ()), ("enroller", realm.enroller / ENROLLER, ("enroller",))):
+        pair = KeyPair.create()
+        wanted = Wanted(key=pair.key, node=role, role=role, names=names)
+        realm.enroll(pair, wanted, now_s, min(JOINER_S, LONGEST_S)).save(path)

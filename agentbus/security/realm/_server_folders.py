@@ -1,0 +1,90 @@
+"""Change the addresses, routes and TLS certificate in the folder ``servers/`` of a realm."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+
+from ...errors import ConfigurationError
+from .._credentials import read_secret, write_secret
+from . import _server_config as server_files
+from ._certificates import check_host, end_of, hosts_of, server_certificate
+
+
+class ServerFolders:
+    """The folder ``servers/``, which has a subfolder for each server, and the certificate that the servers share.
+
+    Methods that change addresses return the new URLs, which the caller must store in the realm's state.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def server(self, number: int) -> Path:
+        """Return the folder of a server. Numbers start at 1."""
+        return self.path / str(number)
+
+    def certificate(self) -> str:
+        """Read the servers' certificate in PEM format. Raises `ConfigurationError`."""
+        return read_secret(self.path / "tls" / "server.pem", "agentbus realm renew makes one")
+
+    def renew_certificate(self, ca: str, ca_key: str, hosts: Sequence[str], now_s: int) -> datetime:
+        """Issue a certificate for `hosts` and for the hosts of the current certificate. Returns its expiry time."""
+        names = list(dict.fromkeys([*hosts, *hosts_of(self.certificate())]))
+        certificate, key = server_certificate(ca, ca_key, names, datetime.fromtimestamp(now_s, UTC))
+        for name, text in (("server.key", key), ("server.pem", certificate)):
+            write_secret(self.path / "tls" / name, text)
+        return end_of(certificate)
+
+    def set_hosts(self, hosts: Sequence[str], urls: Sequence[str]) -> tuple[str, ...]:
+        """Give each server a new host, and keep the ports of the current `urls`."""
+        changed = tuple(f"tls://{address(host, _port(url))}" for host, url in zip(hosts, urls, strict=True))
+        for number in range(1, len(hosts) + 1):
+            text = server_files.with_hosts(self._config(number), [*map(_bracketed, hosts)])
+            write_secret(self.server(number) / "server.conf", text)
+        return changed
+
+    def form_cluster(self, realm: str, hosts: Sequence[str], url: str, listen: str) -> tuple[str, ...]:
+        """Derive a configuration for each host from the configuration of the single server at `url`."""
+        port = _port(url)
+        ports = [port + number if host == hosts[0] else port for number, host in enumerate(hosts)]
+        text = self._config(1)
+        routes = [address(host, at + 2000) for host, at in zip(hosts, ports, strict=True)]
+        for number, at in enumerate(ports, 1):
+            self.server(number).mkdir(mode=0o700, exist_ok=True)
+            member = server_files.in_cluster(
+                text, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=listen
+            )
+            write_secret(self.server(number) / "server.conf", member)
+        return tuple(f"tls://{address(host, at)}" for host, at in zip(hosts, ports, strict=True))
+
+    def _config(self, number: int) -> str:
+        return read_secret(self.server(number) / "server.conf", "agentbus realm init makes one")
+
+
+def address(host: str, port: int) -> str:
+    """Format ``HOST:PORT``, with brackets around an IPv6 address."""
+    return f"{_bracketed(host)}:{port}"
+
+
+def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:
+    """The host of each server. Raises `ConfigurationError`."""
+    if len(hosts) not in (1, servers):
+        raise ConfigurationError(f"{len(hosts)} hosts for {servers} servers: name one for all, or one for each")
+    for host in hosts:
+        check_host(host)
+    return [*hosts] * servers if len(hosts) == 1 else [*hosts]
+
+
+def _port(url: str) -> int:
+    return int(url.rpartition(":")[2])
+
+
+def host_of(url: str) -> str:
+    """The host of a server's URL, an address of version 6 without its brackets."""
+    return url.removeprefix("tls://").rpartition(":")[0].strip("[]")
+
+
+def _bracketed(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
