@@ -18,13 +18,13 @@ from ..errors import (
     SubjectError,
     meant,
 )
-from ..messaging._serialization import Asking, full_name, instead, is_message_type
+from ..messaging._serialization import RequestOptions, full_name, instead, is_message_type
 from ._agent import Agent, default_name
 from ._behavior_specs import Endpoint
 
 if TYPE_CHECKING:
     from ..bidding._award_rules import AwardRule
-    from ..messaging._port import Port, Route
+    from ..messaging._port import Port, RequestRoute
 
 USUAL_S = 1e8
 """A duration below three years is neither infinite nor a time stamp, so it needs no further check."""
@@ -35,8 +35,8 @@ _WORDS = ("award", "budget", "idle_s", "timeout_s", "to")
 
 
 def route_to(
-    port: Port, message: Message, kind: type[Message], to: str | None, hops: int, asking: Asking
-) -> Route[Any]:
+    port: Port, message: Message, kind: type[Message], to: str | None, hops: int, asking: RequestOptions
+) -> RequestRoute[Any]:
     try:
         return port.route_to(message, kind, to, hops, asking)
     except (SubjectError, TypeError):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ..messaging._durable_streams import DurableStreams
     from ..messaging._inbound_message import Inbound
     from ..messaging._port import Port
-    from ..messaging._stream_monitor import StreamWatch
+    from ..messaging._stream_monitor import StreamMonitor
     from ..observability._active_agents import Activity
     from ..observability._counters import NodeStatistics
     from ..peers import Electorate, PeerView
@@ -170,7 +170,7 @@ class NodeView(Protocol):
     subjects: Subjects
     routes: Routes
     streams: DurableStreams
-    stream_watch: StreamWatch
+    stream_watch: StreamMonitor
     middleware: tuple[Middleware, ...]
     reporting: Reporting
     content_door: Door

@@ -28,7 +28,7 @@ from ._deadline import check
 from ._sender_base import Sender
 
 if TYPE_CHECKING:
-    from ..messaging._durable_publisher import EventWriter
+    from ..messaging._durable_publisher import DurableEventWriter
 
 P = TypeVar("P", bound=Callable[..., Coroutine[Any, Any, Any]])
 _DURABLE = {"durable": True}
@@ -86,7 +86,7 @@ def at_once(publish: P) -> P:
 async def _store(
     publish: Callable[..., Coroutine[Any, Any, Stored]],
     sender: Sender,
-    writers: Mapping[tuple[type[Message], str], EventWriter],
+    writers: Mapping[tuple[type[Message], str], DurableEventWriter],
     message: Message,
     topic: str,
 ) -> Stored:

@@ -12,8 +12,8 @@ from google.protobuf.message import Message
 from .. import _late as late
 from .._subjects import check_name
 from ..errors import DeadlineExceeded
-from ..messaging._batching import Lane
-from ..messaging._budget_references import Payments
+from ..messaging._batching import MessageBatch
+from ..messaging._budget_references import PaymentFactory
 from ..messaging._port import QUEUE_S, LaneKey, Port
 from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
@@ -31,7 +31,7 @@ class Sender(ABC):
 
     __slots__ = ()
 
-    _lanes: Mapping[LaneKey, Lane] = {}
+    _lanes: Mapping[LaneKey, MessageBatch] = {}
     """The lanes of its events that no message causes."""
     _writers: Mapping[tuple[type[Message], str], Any] | None = None
     """Each `EventWriter` for its durable events; None where messages cause them."""
@@ -59,7 +59,7 @@ class Sender(ABC):
             return hops, cause
         led = cause if isinstance(cause, Cause) else NO_CAUSE
         port = self._port()
-        payment = port.bus.shared(Payments).made(port.source, check_name(budget, "budget"), led.message)
+        payment = port.bus.shared(PaymentFactory).made(port.source, check_name(budget, "budget"), led.message)
         return hops, led._replace(budget=payment)
 
     def _remaining_s(self) -> float | None:

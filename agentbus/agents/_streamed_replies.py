@@ -17,20 +17,20 @@ from ..messaging._large_receive import read_large
 from ..messaging._port import Port
 from ..messaging._request_call import parse_reply
 from ..messaging._serialization import LARGE_TYPE, MessageId, full_name
-from ..messaging._stream_reader import Flow, PartsCall, Reading
+from ..messaging._stream_reader import ChunkQueue, ResponderStream, StreamingCall
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._deadline import explain
 
 R = TypeVar("R", bound=Message)
 
-Ask = Callable[[Reading], list[PartsCall]]
-Delegate = Callable[[], Awaitable[tuple[PartsCall, "late.Deal[Any]"]]]
+Ask = Callable[[ChunkQueue], list[StreamingCall]]
+Delegate = Callable[[], Awaitable[tuple[StreamingCall, "late.Deal[Any]"]]]
 
 
 class _Large(NamedTuple):
     """A part that is larger than the broker takes: what has come in its place."""
 
-    flow: Flow
+    flow: ResponderStream
     reference: bytes
 
 
@@ -54,18 +54,18 @@ class _Parts(Generic[R]):
         self._name = full_name(kind)
         self._ask = ask
         self._delegated = delegated
-        self._calls: list[PartsCall] = []
-        self._reading: Reading | None = None
+        self._calls: list[StreamingCall] = []
+        self._reading: ChunkQueue | None = None
         self._over = self._broken_off = False
         self._deal: late.Deal[Any] | None = None
-        self._handed: deque[tuple[Flow | None, R | AgentBusError | None] | AgentBusError] = deque()
+        self._handed: deque[tuple[ResponderStream | None, R | AgentBusError | None] | AgentBusError] = deque()
 
     async def __aenter__(self) -> Self:
         if is_elsewhere(self._port):
             return await in_loop(self._port, self.__aenter__)
         if self._reading is not None:
             raise Closed("this answer was read before: ask again")
-        self._reading = Reading(self._port.bus.loop)
+        self._reading = ChunkQueue(self._port.bus.loop)
         if self._delegated is not None:
             call, self._deal = await self._delegated()
             self._calls, self._reading = [call], call.reading
@@ -124,7 +124,7 @@ class _Parts(Generic[R]):
     def _outside(self) -> Closed:
         return Closed(f"an answer in parts is read within its block: write `{self._written}`")
 
-    def _take(self) -> tuple[Flow | None, R | AgentBusError | _Large | None]:
+    def _take(self) -> tuple[ResponderStream | None, R | AgentBusError | _Large | None]:
         """The next part that has come, and its flow; or the end of a flow, with its error."""
         assert self._reading is not None
         flow, kind, payload = self._reading.items.popleft()
@@ -145,7 +145,7 @@ class _Parts(Generic[R]):
             on_wait(self._call_of(flow), name, True)
         return flow, part
 
-    async def _taken(self) -> tuple[Flow | None, R | AgentBusError | None]:
+    async def _taken(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:
         """The same, as soon as something has come, and whole."""
         while await self._more():
             flow, part = self._take()
@@ -177,7 +177,7 @@ class _Parts(Generic[R]):
             call.took(flow)
         return parse_reply(self._kind, self._name, told.type, payload)
 
-    async def _next(self) -> tuple[Flow | None, R | AgentBusError | None]:
+    async def _next(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:
         """The same, as soon as something has come. Without a flow and an error: nothing will."""
         if get_ident() == self._port.bus.thread or not is_elsewhere(self._port):
             return await self._taken()
@@ -195,7 +195,7 @@ class _Parts(Generic[R]):
         except AgentBusError as error:
             self._handed.append(error)
 
-    def _call_of(self, flow: Flow) -> PartsCall:
+    def _call_of(self, flow: ResponderStream) -> StreamingCall:
         if len(self._calls) == 1:
             return self._calls[0]
         return next(call for call in self._calls if call.of == flow.source)

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from .. import _late as late
 from ..errors import ConfigurationError
 from ..messaging._serialization import full_name
-from ..messaging._stream_reader import IN_PARTS, IN_TIME, PartsCall, Reading
+from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall
 from ._behavior_specs import Endpoint
 from ._call_validation import check_terms, limits_of, names_of, pair_of, route_to
 from ._delegation import Delegating
@@ -94,7 +94,7 @@ class Streaming(Delegating):
                 raise ConfigurationError("stream: award= chooses the agent: write it without to=")
             terms.setdefault("deadline_s", timeout_s)
 
-            async def delegated() -> tuple[PartsCall, late.Deal[Any]]:
+            async def delegated() -> tuple[StreamingCall, late.Deal[Any]]:
                 spoken = limits[0], self._least(timeout_s, full_name(message))
                 delegation = self._delegation(message, kind, award=award, budget=budget, spoken=spoken, **terms)
                 deal = await self._in_own_time(full_name(message), delegation.run)
@@ -103,10 +103,10 @@ class Streaming(Delegating):
             return Answer(port, kind, self._remaining_s, delegated=delegated)
         hops, cause = self._paid(budget)
 
-        def ask(reading: Reading) -> list[PartsCall]:
+        def ask(reading: ChunkQueue) -> list[StreamingCall]:
             timeout = self._least(timeout_s, full_name(message))
             route = route_to(port, message, kind, to, hops, IN_TIME if timeout < inf else IN_PARTS)
-            call = PartsCall(port, reading, route.what, of=route.to, idle_s=limits[0], timeout_s=timeout)
+            call = StreamingCall(port, reading, route.what, of=route.to, idle_s=limits[0], timeout_s=timeout)
             port.ask(route, message, call, timeout, cause)
             return [call]
 
@@ -142,7 +142,7 @@ class Streaming(Delegating):
         port = self._port()
         hops, cause = self._paid(budget)
 
-        def ask(reading: Reading) -> list[PartsCall]:
+        def ask(reading: ChunkQueue) -> list[StreamingCall]:
             timeout = self._least(timeout_s, full_name(message))
             asking = IN_TIME if timeout < inf else IN_PARTS
             if names is None:
@@ -150,10 +150,10 @@ class Streaming(Delegating):
                 routes = [port.route(subject, message, kind, hops, alone=True, asking=asking)]
             else:
                 routes = [route_to(port, message, kind, name, hops, asking) for name in names]
-            calls: list[PartsCall] = []
+            calls: list[StreamingCall] = []
             for route in routes:
                 several = names is None
-                call = PartsCall(
+                call = StreamingCall(
                     port, reading, route.what, of=route.to, several=several, idle_s=limits[0], timeout_s=timeout
                 )
                 calls.append(call)

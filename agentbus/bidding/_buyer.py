@@ -19,10 +19,10 @@ from google.protobuf.message import DecodeError, Message
 from .._subjects import check_name
 from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
-from ..messaging._call_registry import Call, parse_reply
+from ..messaging._call_registry import RequestCall, parse_reply
 from ..messaging._port import TIMED, Port, serialize
 from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
-from ..messaging._stream_reader import IN_PARTS, IN_TIME, Item, PartsCall, Reading
+from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
 from ._codec import (
     CANCELLATION,
     PROPOSAL,
@@ -75,7 +75,7 @@ _NOT_DONE = ("type", "value", "refused", "failed", "reason")
 """The facts that are recorded of each decision."""
 
 
-class Delegation(Call, Generic[R]):
+class Delegation(RequestCall, Generic[R]):
     """One job that is being delegated. The node's `Calls` treat it as the call for proposals.
 
     Args:
@@ -163,10 +163,10 @@ class Delegation(Call, Generic[R]):
             deadline_s=deadline_s,
             patience_s=patience_s,
         )
-        self._hears: list[Call] = [self]
+        self._hears: list[RequestCall] = [self]
         self._results: dict[str, R] = {}
         self._spoken = spoken
-        self._speakers: dict[str, PartsCall] = {}
+        self._speakers: dict[str, StreamingCall] = {}
         self._rejected: Reject | None = None
         self._closed: Callable[[], None] | None = None
         self._subcontracts: dict[str, tuple[str, float]] = {}
@@ -217,11 +217,11 @@ class Delegation(Call, Generic[R]):
         bus = self._port.bus
         speaks = {self._speakers.get(name) for name in self._machine.done}
         for heard in self._hears:
-            if isinstance(heard, PartsCall) and heard in speaks:
+            if isinstance(heard, StreamingCall) and heard in speaks:
                 continue
             if heard is not self and not heard.over:
                 bus.lookout.leave(heard)
-            if isinstance(heard, PartsCall):
+            if isinstance(heard, StreamingCall):
                 heard.end()
             bus.calls.remove(heard)
         for name in self._machine.accepted:
@@ -232,7 +232,7 @@ class Delegation(Call, Generic[R]):
         """The buyer's name."""
         return self._port.source
 
-    def spoken_by(self, winner: str) -> PartsCall:
+    def spoken_by(self, winner: str) -> StreamingCall:
         """The call that brings the parts of a winner's result."""
         return self._speakers[winner]
 
@@ -274,7 +274,7 @@ class Delegation(Call, Generic[R]):
             else:
                 speaker.future.add_done_callback(partial(self._note_spoken, speaker, facts))
 
-    def _note_spoken(self, speaker: PartsCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
+    def _note_spoken(self, speaker: StreamingCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
         """A winner's answer in parts is over: only now it is known whether the job is done."""
         error = speaker.reading.error if isinstance(speaker.reading, _FirstPart) else None
         if over.cancelled():
@@ -438,11 +438,11 @@ class Delegation(Call, Generic[R]):
         what, timeout_s, asking = f"{self._name} to {bidder!r}", effect.timeout_s, TIMED
         port.bus.shared(JobRecords).begin(bidder, self)
         if self._spoken is None:
-            heard: Call = _Result(self, self.future, bidder, what, timeout_s)
+            heard: RequestCall = _Result(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
             reading = _FirstPart(self, bidder)
-            heard = PartsCall(port, reading, what, of=bidder, idle_s=idle_s, timeout_s=timeout_s)
+            heard = StreamingCall(port, reading, what, of=bidder, idle_s=idle_s, timeout_s=timeout_s)
             self._speakers[bidder] = heard
             asking = IN_TIME if timeout_s < inf else IN_PARTS
         heard.port = port
@@ -468,7 +468,7 @@ class Delegation(Call, Generic[R]):
         self._bucket = self._port.bus.deadlines.add(self, when_s) if when_s is not None else None
 
 
-class _Result(Call):
+class _Result(RequestCall):
     """An award, likewise."""
 
     __slots__ = ("_bidder", "_delegation")
@@ -490,7 +490,7 @@ class _Result(Call):
         self._delegation.happened(Fell(self._bidder, error))
 
 
-class _FirstPart(Reading):
+class _FirstPart(ChunkQueue):
     """Where the parts of a winner's result go. The first one decides that it has the job.
 
     Attributes:

@@ -14,9 +14,9 @@ from google.protobuf.message import Message
 
 from ..agents._streamed_replies import Answer
 from ..messaging._inbound_message import JSON_CONTENT
-from ..messaging._request_call import Call
+from ..messaging._request_call import RequestCall
 from ..messaging._serialization import full_name
-from ..messaging._stream_reader import IN_TIME, PartsCall, Reading
+from ..messaging._stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from ..runtime._node import Node
 from ._generator import Sending
 from ._latency import Latencies
@@ -147,13 +147,13 @@ class Parts(Target[Message]):
         self._generator = generator
 
     async def act(self, sending: Sending) -> float:
-        port, calls = self.node.port, list[PartsCall]()
+        port, calls = self.node.port, list[StreamingCall]()
         request = self.messages(sending.number)
 
-        def ask(reading: Reading) -> list[PartsCall]:
+        def ask(reading: ChunkQueue) -> list[StreamingCall]:
             route = port.route_to(request, self._reply, self._agent or None, 0, IN_TIME)
             idle_s = self._timeout_s
-            calls.append(PartsCall(port, reading, route.what, of=route.to, idle_s=idle_s, timeout_s=LONGEST_S))
+            calls.append(StreamingCall(port, reading, route.what, of=route.to, idle_s=idle_s, timeout_s=LONGEST_S))
             port.ask(route, request, calls[0], LONGEST_S, "")
             return calls
 
@@ -210,7 +210,7 @@ class Plain(Target[object]):
     async def act(self, sending: Sending) -> None:
         bus = self.node.port.bus
         body = json.dumps(self.messages(sending.number)).encode()
-        call = Call(bus.loop.create_future(), f"a request to {self._subject!r}", self._timeout_s)
+        call = RequestCall(bus.loop.create_future(), f"a request to {self._subject!r}", self._timeout_s)
         call.plain = True
         call.begin(bus.deadlines, bus.loop.time() + self._timeout_s)
         number = bus.take_numbers(1)

@@ -42,11 +42,11 @@ AT_ONCE = 8192
 
 Key = tuple[str, str, int, int]
 """A request at an agent: the agent's name, the requester's, the life of the requester's node, the number."""
-Accepted = tuple[Inbound, int, "Handling | None"]
+Accepted = tuple[Inbound, int, "HandlerTask | None"]
 """A request: its frame, its place there, and the task that its handler runs in; None: it waits."""
 
 
-class Accepting(Protocol):
+class RequestAcceptor(Protocol):
     """What takes requests: a worker.
 
     Attributes:
@@ -64,7 +64,7 @@ class Accepting(Protocol):
         """All requests that it has not answered."""
         ...
 
-    def running(self) -> Iterator[Handling]:
+    def running(self) -> Iterator[HandlerTask]:
         """The tasks of its handlers."""
         ...
 
@@ -79,7 +79,7 @@ def _takes_signs(inbound: Inbound) -> bool:
     return inbound.frame.asking is not None and bool(inbound.reply) and not inbound.foreign
 
 
-class Speech(Protocol):
+class OpenReplyStream(Protocol):
     """An answer in parts that is being given. `parts` counts them."""
 
     parts: int
@@ -93,7 +93,7 @@ class Speech(Protocol):
         ...
 
 
-class Handling:
+class HandlerTask:
     """A worker's task, and the request whose handler runs in it.
 
     Attributes:
@@ -115,7 +115,7 @@ class Handling:
         self.ends_s = self.until_s = 0.0
         self.inbound: Inbound | None = None
         self.index = 0
-        self.speech: Speech | None = None
+        self.speech: OpenReplyStream | None = None
         self._deadlines: DeadlineQueue = port.bus.deadlines
         self._bucket: Bucket | None = None
 
@@ -195,8 +195,8 @@ class PendingRequests:
     def __init__(self, node: str, loop: asyncio.AbstractEventLoop) -> None:
         self._node = node
         self._loop = loop
-        self._workers: dict[Accepting, None] = {}
-        self._known: dict[Key, Handling | None] = {}  # those that a sign has spoken of, and answers in parts
+        self._workers: dict[RequestAcceptor, None] = {}
+        self._known: dict[Key, HandlerTask | None] = {}  # those that a sign has spoken of, and answers in parts
         self.gone: dict[Key, None] = {}
         self._deserted: dict[str, tuple[float, float]] = {}  # by inbox: when it was first and last said to be gone
         self._context = copy_context()
@@ -212,7 +212,7 @@ class PendingRequests:
 
     # -- the worker's side -----------------------------------------------------------------------------------------
 
-    def watch(self, worker: Accepting) -> None:
+    def watch(self, worker: RequestAcceptor) -> None:
         """A worker has got new requests."""
         worker.watched = True
         self._workers[worker] = None
@@ -223,7 +223,7 @@ class PendingRequests:
         self._beat_s = self._loop.time()
         self._look_in(0.0)
 
-    def speaks(self, key: Key, handling: Handling) -> None:
+    def speaks(self, key: Key, handling: HandlerTask) -> None:
         """That request is answered in parts, so its requester can be heard before the first sign."""
         self._known[key] = handling
 
@@ -258,7 +258,7 @@ class PendingRequests:
             if handling is not None and handling.speech is not None and handling.is_at(key):
                 handling.speech.credit(told.until)
 
-    def _stop(self, key: Key, handling: Handling | None) -> None:
+    def _stop(self, key: Key, handling: HandlerTask | None) -> None:
         """Cancels a request's handler. `handling` is where it ran at the last sign; None: it waited then."""
         if handling is None:  # it may have begun
             running = (each for worker in self._workers for each in worker.running())
@@ -291,9 +291,9 @@ class PendingRequests:
         if beats:
             since = float("-inf")
             self._beat_s = now + BEAT_S
-        known: dict[Key, Handling | None] = {}
+        known: dict[Key, HandlerTask | None] = {}
         gone: dict[Key, None] = {}
-        told: dict[tuple[Port, str], _Told] = {}
+        told: dict[tuple[Port, str], _HeartbeatColumns] = {}
         for worker in list(self._workers):
             worker.watched = False
             any_wanted = False
@@ -331,14 +331,19 @@ class PendingRequests:
             self._look_in(max(FIRST_S, self._beat_s - now))
 
     @staticmethod
-    def _signed(worker: Accepting) -> Iterator[Accepted]:
+    def _signed(worker: RequestAcceptor) -> Iterator[Accepted]:
         """The requests whose senders take signs."""
         for inbound, index, handling in worker.accepted():
             if _takes_signs(inbound):
                 yield inbound, index, handling
 
     def _note(
-        self, told: dict[tuple[Port, str], _Told], port: Port, inbound: Inbound, index: int, at: Handling | None
+        self,
+        told: dict[tuple[Port, str], _HeartbeatColumns],
+        port: Port,
+        inbound: Inbound,
+        index: int,
+        at: HandlerTask | None,
     ) -> None:
         lists = told.get((port, inbound.inbox))
         if lists is None:
@@ -353,7 +358,7 @@ class PendingRequests:
             begun.append(inbound.frame.sequence + index)
             parts.append(at.speech.parts if at.speech is not None else 0)
 
-    def _tell(self, port: Port, inbox: str, lists: _Told) -> None:
+    def _tell(self, port: Port, inbox: str, lists: _HeartbeatColumns) -> None:
         waiting, begun, parts = lists
         signs = Signs(node=self._node, waiting=waiting, begun=begun, parts=parts if any(parts) else ())
         with suppress(AgentBusError):  # there is no link: the next sign will do
@@ -374,5 +379,5 @@ class PendingRequests:
                     self._stop(key_of(worker.port, inbound, index), handling)
 
 
-_Told = tuple[list[int], list[int], list[int]]
+_HeartbeatColumns = tuple[list[int], list[int], list[int]]
 """The numbers of requests that wait, those that have begun, and how many parts these have."""

@@ -49,7 +49,7 @@ class _Page:
         self.entries = {event: known for event, known in entries.items() if event not in self.settled}
 
 
-class AttemptLog:
+class AttemptStore:
     """The attempts at the events of one consumer.
 
     Args:

@@ -14,7 +14,7 @@ import asyncio
 from typing import TYPE_CHECKING, Protocol
 
 from ..errors import AgentBusError, NoResponders
-from ._request_call import Call
+from ._request_call import RequestCall
 from ._serialization import FAILURE_TYPE, Pace
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ CHECK_S = 5.0
 """Seconds after which a sign is asked for at the next message."""
 
 
-class Pacer:
+class SendWindow:
     """The messages of one sender that are on their way to one agent.
 
     Args:
@@ -41,7 +41,7 @@ class Pacer:
     def __init__(self, port: Port, to: str) -> None:
         self._port = port
         self._to = to
-        self._asking: Call | None = None
+        self._asking: RequestCall | None = None
         self._asked_s = float("-inf")
         self._unasked = 0
         self._unheard = 0
@@ -68,7 +68,7 @@ class Pacer:
         loop = port.bus.loop
         self._unasked = 0
         self._asked_s = loop.time()
-        self._asking = call = Question(loop.create_future(), self._to, self, PATIENCE_S)
+        self._asking = call = PingCall(loop.create_future(), self._to, self, PATIENCE_S)
         call.begin(port.bus.deadlines, self._asked_s + PATIENCE_S)
         try:
             port.ask(port.route_to(Pace(), Pace, self._to, 0), Pace(), call, PATIENCE_S, "")
@@ -79,7 +79,7 @@ class Pacer:
         """The agent's node is of an earlier release, and counts each question as a message that it can't handle."""
         self._asked_s = float("inf")
 
-    def answered(self, call: Call, error: AgentBusError | None) -> None:
+    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
         """The sign has come, or never will."""
         self._asking = None
         call.end()
@@ -89,24 +89,26 @@ class Pacer:
         self._unheard = 0
 
 
-class Asker(Protocol):
+class PingListener(Protocol):
     """Asks an agent's node for a sign."""
 
     def check_no_more(self) -> None:
         """The agent's node is of an earlier release. `answered` follows."""
         ...
 
-    def answered(self, call: Call, error: AgentBusError | None) -> None:
+    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
         """The sign has come, or never will."""
         ...
 
 
-class Question(Call):
+class PingCall(RequestCall):
     """Asks for a sign. Everything that comes in answer is one: an older node knows no `Pace`, and says so."""
 
     __slots__ = ("_asker",)
 
-    def __init__(self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: Asker, timeout_s: float) -> None:
+    def __init__(
+        self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
+    ) -> None:
         super().__init__(future, f"what is sent to {to!r}", timeout_s, to)
         self._asker = asker
 

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable
 
 from google.protobuf.message import Message
 
-from ._call_registry import Call
-from ._serialization import NO_CAUSE, Asking, Cause, Frame, cause_bytes
+from ._call_registry import RequestCall
+from ._serialization import NO_CAUSE, Cause, Frame, RequestOptions, cause_bytes
 
 FRAME_BYTES = 64 * 1024
 """Size at which a frame is complete, its columns included, in bytes; less if the broker takes less."""
@@ -34,7 +34,7 @@ HEAD_BYTES = 160
 """Most bytes of a frame beside its type, source and messages: its numbers, and one entry of each column."""
 
 
-class Lane:
+class MessageBatch:
     """Messages on their way into one frame.
 
     Args:
@@ -89,7 +89,7 @@ class Lane:
         max_payload: int = 2 * FRAME_BYTES,
         sealing: int = 0,
         *,
-        asking: Asking | None = None,
+        asking: RequestOptions | None = None,
         node: str = "",
     ) -> None:
         self.subject = subject
@@ -111,7 +111,7 @@ class Lane:
         self.deadlines: list[int] = []
         self.traces: list[str] = []
         self.answers: list[int] = []
-        self.calls: list[Call] = []
+        self.calls: list[RequestCall] = []
         self.sources: list[str] = []
         self.parts: list[int] = []
         self.causes: list[tuple[Cause, int]] = []
@@ -171,7 +171,7 @@ class Lane:
             self.size += cause_bytes(cause)
         return trace
 
-    def add_request(self, payload: bytes, deadline_ms: int, call: Call) -> bool:
+    def add_request(self, payload: bytes, deadline_ms: int, call: RequestCall) -> bool:
         """Adds a request without a cause to the present frame. Returns whether there is one with room for it."""
         payloads = self.payloads
         if not payloads or (size := self.size + len(payload) + ENTRY_BYTES) > self.limit or self.traces or self.causes:
@@ -193,7 +193,7 @@ class Lane:
         self.size = size
         return True
 
-    def ask(self, payload: bytes, cause: Cause | str, deadline_ms: int, call: Call) -> bool:
+    def ask(self, payload: bytes, cause: Cause | str, deadline_ms: int, call: RequestCall) -> bool:
         """Puts a request in."""
         self.deadlines.append(deadline_ms)
         self.calls.append(call)
@@ -226,7 +226,7 @@ class Lane:
         self.size += PART_BYTES
         self.answer(payload, sequence)
 
-    def absorb(self, other: Lane) -> bool:
+    def absorb(self, other: MessageBatch) -> bool:
         """Takes over the answers of another agent of this node to the same node, if type and hops are the same.
         Returns whether there was room for them."""
         before, more = len(self.payloads), len(other.payloads)
@@ -244,7 +244,7 @@ class Lane:
         other.clear()
         return True
 
-    def take(self, epoch: int, sequence: int, time_us: int) -> tuple[Frame, list[Call]]:
+    def take(self, epoch: int, sequence: int, time_us: int) -> tuple[Frame, list[RequestCall]]:
         """Completes the frame. Returns it, and the calls that wait for answers to its messages, in order."""
         payloads, traces, calls = self.payloads, self.traces, self.calls
         frame = Frame(
@@ -268,10 +268,10 @@ class Lane:
         return frame, calls
 
 
-def joined(lanes: Iterable[Lane]) -> list[Lane]:
+def joined(lanes: Iterable[MessageBatch]) -> list[MessageBatch]:
     """Lanes that have gathered messages, the answers of several agents to one node in one of them where they fit."""
-    left: list[Lane] = []
-    first: dict[tuple[str, str, int, str], Lane] = {}
+    left: list[MessageBatch] = []
+    first: dict[tuple[str, str, int, str], MessageBatch] = {}
     for lane in lanes:
         if lane.answers:
             chosen = first.setdefault((lane.subject, lane.type_name, lane.hops, lane.node), lane)

@@ -38,7 +38,7 @@ Signing = Callable[[Payment], Payment]
 """Signs a payment."""
 
 
-class Payments:
+class PaymentFactory:
     """Makes one node's payments: ``bus.shared(Payments)``."""
 
     def __init__(self, _bus: object) -> None:

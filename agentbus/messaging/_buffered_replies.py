@@ -26,7 +26,7 @@ MOST_BYTES = 16 << 20
 """Bytes of answers that wait at most; the oldest are given up."""
 
 
-class LateAnswers:
+class BufferedReplies:
     """One node's.
 
     Args:

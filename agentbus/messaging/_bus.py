@@ -6,8 +6,8 @@ them to listeners as `Inbound`. Each agent sends through a `Port` of its own, wh
 Order: messages from one port to one subject arrive in the order they were sent. Sequence numbers are the bus's,
 given when a frame is complete, and name the message together with the sender and the epoch.
 
-Way out: `Port` -> `Lane` (coalesced) -> `Bus.emit` (numbered, complete, signed by a guard) -> `Transport.send`.
-Way in: `Transport` -> `Ear` -> `Reading` (verified, decoded) -> listener; replies -> `OwnInbox` -> `Calls`.
+Way out: `Port` -> `MessageBatch` (coalesced) -> `Bus.emit` (numbered, complete, signed by a guard) -> `Transport.send`.
+Way in: `Transport` -> `FrameSubscription` -> `FrameDecoder` (verified, decoded) -> listener; replies -> `ReplyInbox` -> `CallRegistry`.
 """
 
 from __future__ import annotations
@@ -26,22 +26,22 @@ from ..errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauth
 from ..limits import Limits, Watcher
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._accepted_requests import PendingRequests
-from ._batching import Lane, joined
-from ._buffered_replies import LateAnswers
-from ._call_registry import Call, Calls
-from ._cause_history import Causes
+from ._batching import MessageBatch, joined
+from ._buffered_replies import BufferedReplies
+from ._call_registry import CallRegistry, RequestCall
+from ._cause_history import CauseHistory
 from ._deadline_queue import DeadlineQueue
-from ._decoder import Reading
-from ._first_heartbeat import Unsigned
+from ._decoder import FrameDecoder
+from ._first_heartbeat import FirstHeartbeatTimer
 from ._frames import encode_one
-from ._heartbeat_monitor import Lookout
+from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import Inbound, Listener
-from ._large_receive import Arrivals
-from ._large_send import Departures
-from ._plain_clients import ForeignClients
-from ._reply_inbox import BROKER_ONLY, OwnInbox
+from ._large_receive import LargeMessageReceiver
+from ._large_send import LargeMessageSender
+from ._plain_clients import PlainClientReplies
+from ._reply_inbox import BROKER_ONLY, ReplyInbox
 from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
-from ._subscription import Ear
+from ._subscription import FrameSubscription
 
 T = TypeVar("T")
 
@@ -126,7 +126,7 @@ class Bus:
         self.epoch = epoch
         self.max_hops = max_hops
         self.deadlines = DeadlineQueue(self.loop)
-        self.calls = Calls(self.deadlines)
+        self.calls = CallRegistry(self.deadlines)
         self.counters = BusCounters()
         self.inbox = self.inbox_of(node, epoch)
         self.clock_us = clock_us
@@ -139,25 +139,25 @@ class Bus:
         self.watcher: Watcher | None = None
         self.exceeded: dict[Hashable, float] = {}
         self._sequence = 1
-        self.gathering: dict[tuple[str, str], Lane] = {}
+        self.gathering: dict[tuple[str, str], MessageBatch] = {}
         self._turn_open = False
         self._inbox_subscriptions: list[Subscription] = []
         self._shared: dict[Callable[[Bus], Any], Any] = {}
         self.pending = PendingRequests(node, self.loop)
-        self.lookout = Lookout(self)
-        self.calls.unsigned = Unsigned(self).expect
-        self.causes = Causes()
+        self.lookout = HeartbeatMonitor(self)
+        self.calls.unsigned = FirstHeartbeatTimer(self).expect
+        self.causes = CauseHistory()
         self.closed = False
         self.settled = asyncio.Event()
         self.on_answer: Callable[[str], None] | None = None
         self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
         self.on_lost: Callable[[str, int, AgentBusError], None] = lambda _subject, _count, _error: None
-        self.departures: Departures | None = None
-        self.arrivals: Arrivals | None = None
-        self._late = LateAnswers(self)
-        self.reading = Reading(self)
-        self.own_inbox = OwnInbox(self)
-        self.foreign = ForeignClients(self)
+        self.departures: LargeMessageSender | None = None
+        self.arrivals: LargeMessageReceiver | None = None
+        self._late = BufferedReplies(self)
+        self.reading = FrameDecoder(self)
+        self.own_inbox = ReplyInbox(self)
+        self.foreign = PlainClientReplies(self)
 
     def inbox_of(self, node: str, epoch: int) -> str:
         """Where a node hears answers in one of its lives."""
@@ -242,7 +242,7 @@ class Bus:
             self._turn_open = True
             self.loop.call_soon(self.end_turn)
 
-    def gathered(self, lane: Lane) -> None:
+    def gathered(self, lane: MessageBatch) -> None:
         """The lane has got its first message: it goes at once when the turn has sent nothing yet, else at its end."""
         if self._turn_open:
             self.yield_to(lane)
@@ -252,7 +252,7 @@ class Bus:
         self.loop.call_soon(self.end_turn)
         self.emit(lane)
 
-    def yield_to(self, lane: Lane) -> None:
+    def yield_to(self, lane: MessageBatch) -> None:
         """Sends the messages of another lane of the same sender to the same subject first, which keeps their order."""
         earlier = self.gathering.pop((lane.source, lane.subject), None)
         if earlier is not None and earlier is not lane and earlier.payloads:
@@ -269,7 +269,7 @@ class Bus:
             for lane in lanes:
                 self.emit(lane)
 
-    def emit(self, lane: Lane, nobody: Callable[[], None] | None = None) -> None:
+    def emit(self, lane: MessageBatch, nobody: Callable[[], None] | None = None) -> None:
         """Completes a lane's frame and sends it. If that fails, its calls fail, and other messages are counted.
 
         Args:
@@ -286,7 +286,9 @@ class Bus:
         self.loop.call_soon(self.end_turn)
         return True
 
-    def send_one(self, lane: Lane, payload: bytes, deadline_ms: int, call: Call | None, answer: int = 0) -> None:
+    def send_one(
+        self, lane: MessageBatch, payload: bytes, deadline_ms: int, call: RequestCall | None, answer: int = 0
+    ) -> None:
         """Sends a request or an answer without a cause in a frame of its own; otherwise like `emit`.
 
         Args:
@@ -321,7 +323,7 @@ class Bus:
         self,
         subject: str,
         frame: Frame,
-        calls: Sequence[Call],
+        calls: Sequence[RequestCall],
         nobody: Callable[[], None] | None = None,
         *,
         known: bool = False,
@@ -356,7 +358,7 @@ class Bus:
         frame.sequence = self.take_numbers(len(frame.payloads))
         self._send(subject, frame, (), nobody, known=known)
 
-    def _unsent(self, subject: str, raised: Exception, calls: Sequence[Call], frame: Frame) -> None:
+    def _unsent(self, subject: str, raised: Exception, calls: Sequence[RequestCall], frame: Frame) -> None:
         """A frame could not be sent: its calls fail, whole answers wait for the next link, the others are counted."""
         if frame.answers and not frame.parts and isinstance(raised, NotConnected):
             self._late.keep(subject, frame)
@@ -374,7 +376,7 @@ class Bus:
             take(subject, frame)
         return self._signed(encode_frame(frame), subject, reply, frame.source, durable=durable)
 
-    def seal_event(self, lane: Lane, payload: bytes, cause: Cause | str, number: int) -> bytes:
+    def seal_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
         """The same of a durable event, alone in its frame. `lane`, which must be empty, says whose it is."""
         if cause or self._sealed_takers:
             lane.put(payload, cause)
@@ -419,22 +421,22 @@ class Bus:
             queue: the queue group, if any.
         """
         name = f"{subject} {queue}" if self.guard is not None else ""
-        return self.transport.subscribe(subject, Ear(self, name, type_name, listener).receive, queue)
+        return self.transport.subscribe(subject, FrameSubscription(self, name, type_name, listener).receive, queue)
 
     def hear(self, type_name: str, listener: Listener) -> None:
-        """See `OwnInbox.hear`."""
+        """See `ReplyInbox.hear`."""
         self.own_inbox.hear(type_name, listener)
 
     def decode(
         self, subject: str, body: bytes, reply: str, headers: Headers | None, type_name: str = "", ear: str = ""
     ) -> Inbound | None:
-        """See `Reading.decode`."""
+        """See `FrameDecoder.decode`."""
         return self.reading.decode(subject, body, reply, headers, type_name, ear)
 
     def answer_foreign(
         self, reply: str, message: Message | None, error: BaseException | None, *, json: bool = False
     ) -> None:
-        """See `ForeignClients.answer`."""
+        """See `PlainClientReplies.answer`."""
         self.foreign.answer(reply, message, error, json=json)
 
     def unheard(self, agent: str, count: int) -> None:

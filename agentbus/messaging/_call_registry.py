@@ -1,6 +1,6 @@
 """Calls that wait for an answer, by the sequence number of their request.
 
-Invariant: a call leaves `Calls` when it ends, however it ends: answered, failed, expired or cancelled.
+Invariant: a call leaves `CallRegistry` when it ends, however it ends: answered, failed, expired or cancelled.
 
 A request has no call id besides its sequence number. The broker's "no responders" comes to the reply subject, which
 therefore holds the first sequence number of the frame and the number of its requests. No table of frames is needed.
@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING
 from ..errors import AgentBusError, NoResponders
 from ._deadline_queue import DeadlineQueue
 from ._gather_call import GatherCall, Replies, Reply
-from ._no_responders import Unheard
-from ._request_call import WITHOUT_FRAMES, Call, R, parse_reply
+from ._no_responders import NoResponderTracker
+from ._request_call import WITHOUT_FRAMES, R, RequestCall, parse_reply
 from ._serialization import MAX_FRAME_MESSAGES, Frame
 
 if TYPE_CHECKING:
     from ._port import Port
 
-__all__ = ["WITHOUT_FRAMES", "Call", "Calls", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
+__all__ = ["WITHOUT_FRAMES", "RequestCall", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
 
 LOOK_S = 1.0
 """Seconds between two looks at the open calls."""
@@ -30,7 +30,7 @@ LEFT = 16_384
 """Calls that were left, of which a node remembers that nobody waits."""
 
 
-class Calls:
+class CallRegistry:
     """The open calls of one node.
 
     Args:
@@ -49,18 +49,18 @@ class Calls:
         self._deadlines = deadlines
         self._noted = 0
         self.looks = False
-        self.open: dict[int, Call] = {}
+        self.open: dict[int, RequestCall] = {}
         self.get = self.open.get
         self.pop = self.open.pop
         self.meant: Callable[[str], str] = lambda _: ""
-        self.unsigned: Callable[[Call], None] = lambda _: None
+        self.unsigned: Callable[[RequestCall], None] = lambda _: None
         self.left: dict[int, Port] = {}
-        self.unheard = Unheard(deadlines)
+        self.unheard = NoResponderTracker(deadlines)
 
     def __len__(self) -> int:
         return len(self.open)
 
-    def add(self, sequence: int, call: Call) -> None:
+    def add(self, sequence: int, call: RequestCall) -> None:
         """The call has been sent as the message of that number."""
         call.sequence = sequence
         self.open[sequence] = call
@@ -84,11 +84,11 @@ class Calls:
         if self.open:
             self.look_soon()
 
-    def remove(self, call: Call) -> None:
+    def remove(self, call: RequestCall) -> None:
         """The call has ended."""
         self.open.pop(call.sequence, None)
 
-    def leave(self, call: Call) -> None:
+    def leave(self, call: RequestCall) -> None:
         """Remembers that nobody waits for the call's answer."""
         if call.sequence >= 0 and call.port is not None:
             if len(self.left) >= LEFT:
@@ -113,7 +113,7 @@ class Calls:
                 call.answer(kind, source, payload)
         return strangers
 
-    def open_among(self, first: int, count: int) -> Call | None:
+    def open_among(self, first: int, count: int) -> RequestCall | None:
         """The first open call of the `count` from number `first` on, of one frame."""
         return next((call for number in _numbers(first, count) if (call := self.open.get(number)) is not None), None)
 
@@ -141,7 +141,7 @@ class Calls:
             if call is not None:
                 call.refused(error)
 
-    def __iter__(self) -> Iterator[Call]:
+    def __iter__(self) -> Iterator[RequestCall]:
         """The open calls."""
         return iter(list(self.open.values()))
 

@@ -100,7 +100,7 @@ class SentAnswer(NamedTuple):
 Sent = SentMessage | SentAnswer
 
 
-class _Kept(NamedTuple):
+class _FrameRecord(NamedTuple):
     """The messages of one frame: its columns without the payloads, and where they went. The payloads of errors, and of
     ends of answers in parts, are in `ends`."""
 
@@ -128,13 +128,13 @@ def place_of(message_id: str) -> tuple[int, int]:
     return -1, -1
 
 
-class Causes:
+class CauseHistory:
     """One node's latest messages."""
 
     __slots__ = ("_count", "_kept")
 
     def __init__(self) -> None:
-        # The values of a `_Kept`, from the first on, the `Head` in one: making one takes longer than all else here.
+        # The values of a `_FrameRecord`, from the first on, the `Head` in one: making one takes longer than all else here.
         self._kept: list[tuple[Any, ...]] = []
         self._count = 0
 
@@ -178,9 +178,9 @@ class Causes:
         bus, frame = port.bus, inbound.frame
         head = (LEFT_TYPE, port.source, bus.epoch, frame.hops + 1, bus.take_numbers(1), bus.clock_us())
         ends = [LastPart(parts=parts).SerializeToString()]
-        self._add(_Kept(1, inbound.inbox, *head, answers=[frame.sequence + index], ends=ends))
+        self._add(_FrameRecord(1, inbound.inbox, *head, answers=[frame.sequence + index], ends=ends))
 
-    def _add(self, kept: _Kept) -> None:
+    def _add(self, kept: _FrameRecord) -> None:
         self._kept.append((*kept[:2], kept[2:8], *kept[8:]))
         self._count += kept.size
         if self._count > MOST:
@@ -201,17 +201,17 @@ class Causes:
         if not frame.parts:
             ends = [*map(_short, frame.payloads)]
             columns = (False, frame.causes, frame.answers, frame.sources, ends)
-            self._add(_Kept(len(ends), *head, frame.sequence, frame.time_us, *columns))
+            self._add(_FrameRecord(len(ends), *head, frame.sequence, frame.time_us, *columns))
             return
         for index, part in enumerate(frame.parts):
             if part == 0:
                 columns = (False, (), frame.answers[index : index + 1], frame.sources[index : index + 1])
                 end = [frame.payloads[index]]
-                self._add(_Kept(1, *head, frame.sequence + index, frame.time_us, *columns, end))
+                self._add(_FrameRecord(1, *head, frame.sequence + index, frame.time_us, *columns, end))
 
-    def _frames(self) -> Iterator[_Kept]:
+    def _frames(self) -> Iterator[_FrameRecord]:
         for size, subject, head, *columns in tuple(self._kept):
-            yield _Kept(size, subject, *head, *columns)
+            yield _FrameRecord(size, subject, *head, *columns)
 
     def about(self, message_id: str) -> Iterator[Sent | None]:
         """The message or answer of that id, the messages that it has caused, and those of the chain that began with it;
@@ -265,13 +265,13 @@ def _cause(causes: Sequence[tuple[Cause, int]], index: int) -> Cause:
     return NO_CAUSE
 
 
-def _message(kept: _Kept, index: int, cause: Cause) -> SentMessage:
+def _message(kept: _FrameRecord, index: int, cause: Cause) -> SentMessage:
     own = str(MessageId(kept.source, kept.epoch, kept.sequence + index))
     led = (cause.message, cause.first, "" if cause.budget is None else str(cause.budget))
     return SentMessage(own, kept.type, kept.subject, kept.at_us, kept.hops, *led, kept.asks)
 
 
-def _answer(kept: _Kept, index: int) -> SentAnswer:
+def _answer(kept: _FrameRecord, index: int) -> SentAnswer:
     own = str(MessageId(kept.sources[index] if kept.sources else kept.source, kept.epoch, kept.sequence + index))
     error, parts = "", 0
     if kept.type == FAILURE_TYPE:

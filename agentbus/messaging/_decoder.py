@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ._bus import Bus
 
 
-class Reading:
+class FrameDecoder:
     """One node's.
 
     Args:

@@ -16,11 +16,11 @@ from ..transports._interface import Stored, Together, Unplaced
 from ._frames import SingleFrames
 
 if TYPE_CHECKING:
-    from ._batching import Lane
+    from ._batching import MessageBatch
     from ._bus import Bus
 
 
-class EventWriter:
+class DurableEventWriter:
     """The unsigned events of one type, topic and sender that nothing has caused.
 
     Args:
@@ -32,7 +32,7 @@ class EventWriter:
 
     __slots__ = ("_bus", "_encode", "_frames", "_head", "_identity", "_lane", "_together")
 
-    def __init__(self, bus: Bus, lane: Lane, kind: type[Message], together: Together | None) -> None:
+    def __init__(self, bus: Bus, lane: MessageBatch, kind: type[Message], together: Together | None) -> None:
         self._bus = bus
         self._lane = lane
         self._encode = kind.SerializeToString

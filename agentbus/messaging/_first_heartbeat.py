@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, DeadlineExceeded, NoResponders
-from ._backpressure import Question
-from ._request_call import Call
+from ._backpressure import PingCall
+from ._request_call import RequestCall
 from ._serialization import Pace
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ PATIENCE_S = 2.0
 """Seconds after which an unanswered question is repeated."""
 
 
-class Unsigned:
+class FirstHeartbeatTimer:
     """One node's.
 
     Args:
@@ -41,7 +41,7 @@ class Unsigned:
         self._asked: set[str] = set()
         self._linked_s = self._due_s = 0.0
 
-    def expect(self, call: Call) -> None:
+    def expect(self, call: RequestCall) -> None:
         """That call waits for its first sign."""
         if call.port is not None and call.of:
             if not self._since:
@@ -53,7 +53,7 @@ class Unsigned:
         bus, now = self._bus, self._bus.loop.time()
         if not bus.transport.connected or now - self._due_s > LOOK_S:
             self._linked_s = now  # no sign could come, or this node has stood still: the silence is its own
-        silent: dict[str, list[Call]] = {}
+        silent: dict[str, list[RequestCall]] = {}
         for number, since_s in list(self._since.items()):
             call = bus.calls.get(number)
             if call is None or call.responders or call.arriving:
@@ -69,35 +69,35 @@ class Unsigned:
         self._due_s = self._bus.loop.time() + LOOK_S
         self._bus.deadlines.add(self, self._due_s)
 
-    def _ask(self, name: str, calls: Sequence[Call], now: float) -> None:
+    def _ask(self, name: str, calls: Sequence[RequestCall], now: float) -> None:
         port = calls[0].port
         assert port is not None
         self._asked.add(name)
-        question = Question(self._bus.loop.create_future(), name, _Inquiry(self, calls), PATIENCE_S)
+        question = PingCall(self._bus.loop.create_future(), name, _LivenessCheck(self, calls), PATIENCE_S)
         question.begin(self._bus.deadlines, now + PATIENCE_S)
         try:
             port.ask(port.route_to(Pace(), Pace, name, 0), Pace(), question, PATIENCE_S, "")
         except AgentBusError as error:
             question.fail(error)
 
-    def answered(self, question: Call) -> None:
+    def answered(self, question: RequestCall) -> None:
         """That question has ended."""
         self._asked.discard(question.of)
         question.end()
         self._bus.calls.remove(question)
 
-    def forget(self, calls: Sequence[Call]) -> None:
+    def forget(self, calls: Sequence[RequestCall]) -> None:
         """These calls are not looked at any more."""
         for call in calls:
             self._since.pop(call.sequence, None)
 
 
-class _Inquiry:
+class _LivenessCheck:
     """Whether the agent of these calls is there."""
 
     __slots__ = ("_calls", "_unsigned")
 
-    def __init__(self, unsigned: Unsigned, calls: Sequence[Call]) -> None:
+    def __init__(self, unsigned: FirstHeartbeatTimer, calls: Sequence[RequestCall]) -> None:
         self._unsigned = unsigned
         self._calls = calls
 
@@ -105,7 +105,7 @@ class _Inquiry:
         """It is, and of an earlier release: it may stop listening before it answers, without a sign."""
         self._unsigned.forget(self._calls)
 
-    def answered(self, call: Call, error: AgentBusError | None) -> None:
+    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
         """The answer has come, or never will."""
         self._unsigned.answered(call)
         if not isinstance(error, NoResponders):

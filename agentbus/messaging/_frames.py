@@ -56,7 +56,7 @@ class MessageId:
         return f"{self.source}:{self.epoch}:{self.sequence}"
 
 
-class Asking(NamedTuple):
+class RequestOptions(NamedTuple):
     """What the sender of requests understands beside one whole answer: signs of life, at least.
 
     Attributes:
@@ -70,11 +70,11 @@ class Asking(NamedTuple):
 
 
 @lru_cache(maxsize=64)  # there are four kinds of requests
-def _asking(queue_ms: int, window: int) -> Asking:
-    return Asking(queue_ms, window)
+def _asking(queue_ms: int, window: int) -> RequestOptions:
+    return RequestOptions(queue_ms, window)
 
 
-WHOLE = Asking()
+WHOLE = RequestOptions()
 
 
 class Cause(NamedTuple):
@@ -154,7 +154,7 @@ class Frame:
     traces: Sequence[str] = ()
     answers: Sequence[int] = ()
     sources: Sequence[str] = ()
-    asking: Asking | None = None
+    asking: RequestOptions | None = None
     parts: Sequence[int] = ()
     node = ""
     causes: Sequence[tuple[Cause, int]] = ()
@@ -172,7 +172,7 @@ class Frame:
         traces: Sequence[str] = (),
         answers: Sequence[int] = (),
         sources: Sequence[str] = (),
-        asking: Asking | None = None,
+        asking: RequestOptions | None = None,
         parts: Sequence[int] = (),
         node: str = "",
         causes: Sequence[tuple[Cause, int]] = (),
@@ -267,7 +267,7 @@ def encode_frame(frame: Frame) -> bytes:
     return wire.SerializeToString()
 
 
-def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: Asking | None) -> bytes:
+def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None) -> bytes:
     """The body of the frame of one message without a cause. An answer of 0 is none, and so is a deadline of 0 without
     `asking`."""
     wire = OneMessage()

@@ -15,7 +15,7 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
-from ._request_call import Call, Responder
+from ._request_call import RequestCall, Responder
 from ._serialization import FAILURE_TYPE, as_error
 
 R = TypeVar("R", bound=Message)
@@ -51,7 +51,7 @@ class Replies(list[Reply[R]]):
         self.failures: dict[str, AgentBusError] = {}
 
 
-class GatherCall(Call, Generic[R]):
+class GatherCall(RequestCall, Generic[R]):
     """A request that waits for many answers, until its deadline or `at_most`.
 
     Args:
@@ -81,7 +81,7 @@ class GatherCall(Call, Generic[R]):
         self.replies: Replies[R] = Replies()
         self._waiting = set(named) if named else None
         self._closing = self.gave_up = False
-        self.calls: Sequence[Call] = (self,)
+        self.calls: Sequence[RequestCall] = (self,)
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         if self.future.done():
@@ -156,7 +156,7 @@ class GatherCall(Call, Generic[R]):
             self.future.set_result(("", b""))
 
 
-class NamedCall(Call):
+class NamedCall(RequestCall):
     """One of the requests of a `gather` that names its agents."""
 
     __slots__ = ("_all",)

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from .._subjects import check_name
 from ..errors import AgentBusError, SchemaMismatch, SubjectError
-from ._request_call import Call, Responder
+from ._request_call import RequestCall, Responder
 from ._serialization import Frame, Left, Pace, Signs
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ ASK_S = 1.0
 """Seconds between two questions to the broker about one node."""
 
 
-class Lookout:
+class HeartbeatMonitor:
     """One node's.
 
     Args:
@@ -50,7 +50,7 @@ class Lookout:
         self._bus = bus
         self._calls = bus.calls
         self._loop = bus.loop
-        self._watched: dict[Call, None] = {}
+        self._watched: dict[RequestCall, None] = {}
         self._asked: dict[str, float] = {}
         self._linked_s = self._due_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
@@ -126,7 +126,7 @@ class Lookout:
             call.part(kind, responder, payload, part)
         return strangers
 
-    def meet(self, call: Call, source: str, epoch: int, where: str, now: float) -> Responder:
+    def meet(self, call: RequestCall, source: str, epoch: int, where: str, now: float) -> Responder:
         """The agent that has given a sign that it has the request. It is watched from now on."""
         if call.responders is None:
             self._watched[call] = None
@@ -134,13 +134,13 @@ class Lookout:
                 self._look_in(LOOK_S)
         return call.meet(source, epoch, where, now)
 
-    def forget(self, call: Call) -> None:
+    def forget(self, call: RequestCall) -> None:
         """A call has ended."""
         self._watched.pop(call, None)
 
     # -- leaving ---------------------------------------------------------------------------------------------------
 
-    def leave(self, call: Call, only: Responder | None = None) -> None:
+    def leave(self, call: RequestCall, only: Responder | None = None) -> None:
         """Nobody waits for the answer any more: cancels its handlers, or that of one agent. An agent that has given no
         sign yet hears it at its first."""
         self._calls.leave(call)
@@ -178,7 +178,7 @@ class Lookout:
         self._due_s = self._loop.time() + seconds
         self._timer = self._loop.call_at(self._due_s, self._look)
 
-    def _look_at(self, call: Call, responder: Responder, now: float, lives: dict[str, int]) -> None:
+    def _look_at(self, call: RequestCall, responder: Responder, now: float, lives: dict[str, int]) -> None:
         source = responder.source
         silent = now - max(responder.heard_s, self._linked_s) >= SILENCE_S
         if silent and call.strict:
@@ -193,7 +193,7 @@ class Lookout:
         elif silent or responder.seen:
             self._ask(call, responder.where, now)
 
-    def _ask(self, call: Call, where: str, now: float) -> None:
+    def _ask(self, call: RequestCall, where: str, now: float) -> None:
         """Asks the broker whether anybody listens to a node's inbox."""
         if call.port is None or now - self._asked.get(where, float("-inf")) < ASK_S:
             return

@@ -69,7 +69,7 @@ _TRACE = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 Foreign = Literal["", "protobuf", "json"]
 
 
-class Engaging(Protocol):
+class ContractProgress(Protocol):
     """The contract that a message's handler fulfils. It is notified of its progress. See
     `bidding._contracts.Engagement`."""
 
@@ -127,7 +127,7 @@ class Inbound:
         self.received_s = received_s
         self.foreign: Foreign = foreign
         self.job = job
-        self.engagement: Engaging | None = None
+        self.engagement: ContractProgress | None = None
         self.opened: Opened | None = None
         self.weight = 0
         self._inbox = ""

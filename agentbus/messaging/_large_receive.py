@@ -23,8 +23,8 @@ from google.protobuf.message import DecodeError
 from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ..transports._interface import Job, JobView
 from ._inbound_message import Inbound, Listener
-from ._large_send import MOST, SLOWEST, Carrier, check_size, unkept
-from ._request_call import Call
+from ._large_send import MOST, SLOWEST, PayloadStore, check_size, unkept
+from ._request_call import RequestCall
 from ._serialization import LARGE_TYPE, Frame, LargeMessage
 
 if TYPE_CHECKING:
@@ -42,14 +42,14 @@ LONGEST_S = 300.0
 """Seconds after which a message is given up that does not say itself how long it may wait."""
 
 
-class _Waiting(NamedTuple):
+class _QueuedMessage(NamedTuple):
     """A message in its turn: `whole` is its transfer; None for one that came whole."""
 
     inbound: Inbound
     whole: asyncio.Task[Inbound | None] | None
 
 
-class Arrivals:
+class LargeMessageReceiver:
     """One node's.
 
     Args:
@@ -60,12 +60,12 @@ class Arrivals:
         waiting: what has to wait for an earlier large message, by listener, sender and subject.
     """
 
-    def __init__(self, carrier: Carrier, port: Port) -> None:
+    def __init__(self, carrier: PayloadStore, port: Port) -> None:
         self._carrier = carrier
         self._port = port
         self._bus = port.bus
         self._loop = port.bus.loop
-        self.waiting: dict[Hashable, deque[_Waiting]] = {}
+        self.waiting: dict[Hashable, deque[_QueuedMessage]] = {}
         self._count = self._weight = 0
         self._used = self._fetching = 0
         self._turn = asyncio.Lock()
@@ -102,9 +102,9 @@ class Arrivals:
         self._count += 1
         self._weight += inbound.weight
         if queue is not None:
-            queue.append(_Waiting(inbound, whole))
+            queue.append(_QueuedMessage(inbound, whole))
             return
-        queue = self.waiting[key] = deque((_Waiting(inbound, whole),))
+        queue = self.waiting[key] = deque((_QueuedMessage(inbound, whole),))
         self._begin(self._hand_on(key, queue, listener), f"large messages on {inbound.subject}")
 
     def _told(self, inbound: Inbound, type_name: str) -> LargeMessage:
@@ -116,7 +116,7 @@ class Arrivals:
             raise SchemaMismatch(f"a {told.type} on a subject of {type_name}")
         return told
 
-    async def _hand_on(self, key: Hashable, queue: deque[_Waiting], listener: Listener) -> None:
+    async def _hand_on(self, key: Hashable, queue: deque[_QueuedMessage], listener: Listener) -> None:
         """Hands on what waits, in its order."""
         try:
             while queue:
@@ -199,7 +199,7 @@ class Arrivals:
                 call.future.add_done_callback(lambda _, task=task: task.cancel())
         return strangers
 
-    async def _end_call(self, call: Call, source: str, payload: bytes) -> None:
+    async def _end_call(self, call: RequestCall, source: str, payload: bytes) -> None:
         try:
             told = read_large(payload)
             call.allow(told.size / SLOWEST)

@@ -16,8 +16,8 @@ from ..errors import AgentBusError, ContentFailed, PayloadTooLarge
 from ._serialization import LargeMessage
 
 if TYPE_CHECKING:
-    from ._port import Port, Route
-    from ._request_call import Call
+    from ._port import Port, RequestRoute
+    from ._request_call import RequestCall
     from ._serialization import Cause
 
 MOST = 64 << 20
@@ -26,7 +26,7 @@ SLOWEST = 1 << 20
 """Bytes a second that a transfer makes at least. Requests whose time in a queue does not count take longer by that."""
 
 
-class Carrier(Protocol):
+class PayloadStore(Protocol):
     """Keeps the bytes of large messages for others, and fetches theirs."""
 
     async def add(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
@@ -55,7 +55,7 @@ class Carrier(Protocol):
         ...
 
 
-class Departures:
+class LargeMessageSender:
     """One node's.
 
     Args:
@@ -63,7 +63,7 @@ class Departures:
         loop: the node's event loop.
     """
 
-    def __init__(self, carrier: Carrier, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, carrier: PayloadStore, loop: asyncio.AbstractEventLoop) -> None:
         self._carrier = carrier
         self._loop = loop
         self._tasks: set[asyncio.Task[None]] = set()
@@ -77,7 +77,7 @@ class Departures:
             raise unkept(error) from error
 
     async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
-        """What to store in place of a durable event: see `Carrier.keep`."""
+        """What to store in place of a durable event: see `PayloadStore.keep`."""
         check_size(kind, len(payload))
         return await self._carrier.keep(kind, payload, timeout_s, where)
 
@@ -88,7 +88,13 @@ class Departures:
         return port.bus.transport.congested
 
     def ask(
-        self, port: Port, route: Route[Any], payload: bytes, call: Call, timeout_s: float, cause: Cause | str
+        self,
+        port: Port,
+        route: RequestRoute[Any],
+        payload: bytes,
+        call: RequestCall,
+        timeout_s: float,
+        cause: Cause | str,
     ) -> None:
         """Sends a request; otherwise like `Port.ask`. Later errors end the call. Raises `PayloadTooLarge`."""
         check_size(route.lane.type_name, len(payload))
@@ -97,7 +103,13 @@ class Departures:
         self._begin(self._ask(port, route, payload, call, timeout_s, cause), f"{port.source}: ask {route.what}")
 
     async def _ask(
-        self, port: Port, route: Route[Any], payload: bytes, call: Call, timeout_s: float, cause: Cause | str
+        self,
+        port: Port,
+        route: RequestRoute[Any],
+        payload: bytes,
+        call: RequestCall,
+        timeout_s: float,
+        cause: Cause | str,
     ) -> None:
         lane, began_s = route.lane, self._loop.time()
         try:

@@ -17,7 +17,7 @@ MOST = 16_384
 """Frames that are remembered at most; the oldest are forgotten."""
 
 
-class Unheard:
+class NoResponderTracker:
     """One node's.
 
     Args:

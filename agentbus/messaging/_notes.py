@@ -21,9 +21,9 @@ from ._serialization import Signs
 if TYPE_CHECKING:
     from ._inbound_message import Inbound
     from ._port import Port
-    from ._request_call import Call, Responder
+    from ._request_call import RequestCall, Responder
 
-ON_WAIT: ContextVar[Callable[[Call, str, bool], None] | None] = ContextVar("agentbus_on_wait", default=None)
+ON_WAIT: ContextVar[Callable[[RequestCall, str, bool], None] | None] = ContextVar("agentbus_on_wait", default=None)
 """Receives the approvals that calls made in this context wait for. The arguments are the call, the approval's name or
 an empty string at the end of a wait, and whether the report came from a part of the answer instead of a note."""
 
@@ -37,7 +37,7 @@ def send_note(port: Port, inbound: Inbound | None, index: int, note: Signs.Note)
         port.put_alone(inbound.inbox, Signs(node=port.bus.node, notes=[note]), 0, "")
 
 
-def resume(call: Call, responder: Responder, error: AgentBusError) -> bool:
+def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:
     """Continues a call from the journal, if `error` only means that the process serving a durable turn is lost.
 
     Returns:

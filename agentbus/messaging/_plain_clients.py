@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from ._bus import Bus
 
 
-class ForeignClients:
+class PlainClientReplies:
     """Of one node.
 
     Args:

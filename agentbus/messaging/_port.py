@@ -28,19 +28,19 @@ from ..errors import (
     TooFewReplies,
 )
 from ..transports._interface import Gathering, Stored
-from ._backpressure import Pacer
-from ._batching import Lane
+from ._backpressure import SendWindow
+from ._batching import MessageBatch
 from ._bus import Bus
-from ._call_registry import LOOK_S, Call, GatherCall, Replies, parse_reply
+from ._call_registry import LOOK_S, GatherCall, Replies, RequestCall, parse_reply
 from ._default_package import warn_of_default_package
 from ._gather_call import NamedCall
 from ._inbound_message import ANSWER
 from ._serialization import (
     FAILURE_TYPE,
     MAX_DEADLINE_MS,
-    Asking,
     Cause,
     MessageId,
+    RequestOptions,
     cause_bytes,
     full_name,
     serialize,
@@ -48,7 +48,7 @@ from ._serialization import (
 )
 
 if TYPE_CHECKING:
-    from ._durable_publisher import EventWriter
+    from ._durable_publisher import DurableEventWriter
 
 R = TypeVar("R", bound=Message)
 K = TypeVar("K")
@@ -60,14 +60,14 @@ _NONE: Any = MappingProxyType[Any, Any]({})
 """The lanes of all ports that have sent nothing."""
 QUEUE_S = 300.0
 """The longest time that a request without a deadline of its own may wait in its receiver's queue, seconds."""
-TIMED = Asking()
+TIMED = RequestOptions()
 """A request whose deadline counts from its sending."""
-PATIENT = Asking(queue_ms=int(QUEUE_S * 1000))
+PATIENT = RequestOptions(queue_ms=int(QUEUE_S * 1000))
 """A request whose time in a queue does not count."""
 
 
 @runtime_checkable
-class Refusing(Protocol):
+class RefusableTransport(Protocol):
     """A transport whose broker may refuse permissions."""
 
     @property
@@ -91,7 +91,7 @@ def _with_room(lanes: dict[K, V]) -> dict[K, V]:
     return lanes
 
 
-class Route(Generic[R]):
+class RequestRoute(Generic[R]):
     """The route of a port's requests of one type to one receiver: made once, used for each.
 
     Attributes:
@@ -104,7 +104,9 @@ class Route(Generic[R]):
 
     __slots__ = ("alone", "lane", "reply", "reply_name", "to", "what")
 
-    def __init__(self, lane: Lane, alone: bool, reply: type[R], reply_name: str, what: str, to: str = "") -> None:
+    def __init__(
+        self, lane: MessageBatch, alone: bool, reply: type[R], reply_name: str, what: str, to: str = ""
+    ) -> None:
         self.lane = lane
         self.alone = alone
         self.reply = reply
@@ -145,13 +147,15 @@ class Port:
         self._ensure_streams = ensure_streams
         self._streams_there = False
         self.source = check_name(source)
-        self.events: dict[LaneKey, Lane] = _NONE
-        self._durables: dict[LaneKey, Lane] = _NONE
-        self.writers: dict[tuple[type[Message], str], EventWriter] = _NONE
-        self._answers: dict[tuple[str, type[Message], int], Lane] = _NONE
-        self._lanes: dict[tuple[str, str, int], Lane] = _NONE
-        self._pacers: dict[str, Pacer] | None = None
-        self.routes: dict[tuple[type[Message], type[Message], str | None, int, Asking], Route[Message]] = _NONE
+        self.events: dict[LaneKey, MessageBatch] = _NONE
+        self._durables: dict[LaneKey, MessageBatch] = _NONE
+        self.writers: dict[tuple[type[Message], str], DurableEventWriter] = _NONE
+        self._answers: dict[tuple[str, type[Message], int], MessageBatch] = _NONE
+        self._lanes: dict[tuple[str, str, int], MessageBatch] = _NONE
+        self._pacers: dict[str, SendWindow] | None = None
+        self.routes: dict[
+            tuple[type[Message], type[Message], str | None, int, RequestOptions], RequestRoute[Message]
+        ] = _NONE
 
     def named(self, source: str) -> Port:
         """A port of the same node for another sender."""
@@ -176,7 +180,7 @@ class Port:
             payload = serialize(message)  # which says what is wrong
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 
-    def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> Lane:
+    def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> MessageBatch:
         name = full_name(message)
         serialize(message)  # says so if it is no message
         lane = self.lane(self.bus.subjects.event(name, topic), name, hops)
@@ -209,15 +213,15 @@ class Port:
         self.bus.yield_to(lane)
         self.bus.emit(lane, nobody)
 
-    def put_to(self, agent: str, message: Message, hops: int, cause: Cause | str) -> tuple[bool, Pacer | None]:
-        """Sends a message that wants no answer to an agent; otherwise like `post`. Also returns a `Pacer` if much is on
-        its way there: then await `Pacer.keep_pace`."""
+    def put_to(self, agent: str, message: Message, hops: int, cause: Cause | str) -> tuple[bool, SendWindow | None]:
+        """Sends a message that wants no answer to an agent; otherwise like `post`. Also returns a `SendWindow` if much is on
+        its way there: then await `SendWindow.keep_pace`."""
         congested = self.put(self.bus.subjects.agent(agent, full_name(message)), message, hops, cause)
         if self._pacers is None or len(self._pacers) >= MAX_LANES:
             self._pacers = {}
         pacer = self._pacers.get(agent)
         if pacer is None:
-            pacer = self._pacers[agent] = Pacer(self, agent)
+            pacer = self._pacers[agent] = SendWindow(self, agent)
         return congested, pacer if pacer.sent(message.ByteSize()) else None
 
     async def put_large(self, subject: str, message: Message, hops: int, cause: Cause | str) -> bool:
@@ -233,7 +237,7 @@ class Port:
             return self.put(subject, message, hops, cause)
         return await self.bus.departures.put(self, subject, name, payload, hops, cause)
 
-    def _begin(self, lane: Lane, payload: bytes, cause: Cause | str) -> bool:
+    def _begin(self, lane: MessageBatch, payload: bytes, cause: Cause | str) -> bool:
         """Puts the first message into a frame. The connection is checked only here: it can't change within a turn
         of the event loop."""
         bus = self.bus
@@ -245,7 +249,7 @@ class Port:
         bus.gathered(lane)
         return bus.transport.congested
 
-    def durable_lane(self, message: Message, topic: str, hops: int) -> Lane:
+    def durable_lane(self, message: Message, topic: str, hops: int) -> MessageBatch:
         """What `store_in` takes for durable events of that type and topic; kept. Raises `SubjectError`."""
         try:
             lane = self._durables.get((message.__class__, topic, hops))
@@ -260,19 +264,19 @@ class Port:
 
     def keep_writer(self, message: Message, topic: str) -> None:
         """Keeps a writer for further events of that type and topic. One was stored, so their stream is known."""
-        from ._durable_publisher import EventWriter  # most nodes have no durable events
+        from ._durable_publisher import DurableEventWriter  # most nodes have no durable events
 
         lane, transport, together = self.durable_lane(message, topic, 0), self.bus.transport, None
         if self.bus.guard is None and isinstance(transport, Gathering):
             together = transport.together(lane.subject)
         self.writers = _with_room(self.writers)
-        self.writers[type(message), topic or ""] = EventWriter(self.bus, lane, type(message), together)
+        self.writers[type(message), topic or ""] = DurableEventWriter(self.bus, lane, type(message), together)
 
     async def store(self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float) -> Stored:
         """Publishes a durable event to a subject; see `store_in`."""
         return await self.store_in(self.lane(subject, full_name(message), hops), message, cause, timeout_s)
 
-    async def store_in(self, lane: Lane, message: Message, cause: Cause | str, timeout_s: float) -> Stored:
+    async def store_in(self, lane: MessageBatch, message: Message, cause: Cause | str, timeout_s: float) -> Stored:
         """Publishes a durable event, alone in its frame; returns when the stream has it. `lane`: says whose it is.
 
         Raises:
@@ -340,8 +344,8 @@ class Port:
         *,
         alone: bool,
         to: str = "",
-        asking: Asking | None = TIMED,
-    ) -> Route[R]:
+        asking: RequestOptions | None = TIMED,
+    ) -> RequestRoute[R]:
         """The route of requests of a type.
 
         Args:
@@ -352,11 +356,11 @@ class Port:
         name = full_name(message)
         lane = self.lane(f"{subject}?{asking}", name, hops, subject, asking=asking)
         warn_of_default_package(self.bus.transport, full_name(reply))
-        return Route(lane, alone, reply, full_name(reply), f"{name} to {subject!r}", to)
+        return RequestRoute(lane, alone, reply, full_name(reply), f"{name} to {subject!r}", to)
 
     def route_to(
-        self, message: Message, reply: type[Message], to: str | None, hops: int, asking: Asking = TIMED
-    ) -> Route[Message]:
+        self, message: Message, reply: type[Message], to: str | None, hops: int, asking: RequestOptions = TIMED
+    ) -> RequestRoute[Message]:
         """Where requests to an agent go, or for None to any that answers them; kept."""
         route = self.routes.get((message.__class__, reply, to, hops, asking))
         if route is None:
@@ -366,7 +370,7 @@ class Port:
             self._keep_route(message, to, asking, route)
         return route
 
-    def route_of_calls(self, job: Message, call: Message, reply: type[Message], hops: int) -> Route[Message]:
+    def route_of_calls(self, job: Message, call: Message, reply: type[Message], hops: int) -> RequestRoute[Message]:
         """Where calls for proposals for a type of job go; kept."""
         route = self.routes.get((job.__class__, reply, _CALLS, hops, TIMED))
         if route is None:
@@ -376,12 +380,14 @@ class Port:
             self._keep_route(job, _CALLS, TIMED, route)
         return route
 
-    def _keep_route(self, message: Message, to: str | None, asking: Asking, route: Route[Message]) -> None:
+    def _keep_route(
+        self, message: Message, to: str | None, asking: RequestOptions, route: RequestRoute[Message]
+    ) -> None:
         self.routes = _with_room(self.routes)
         self.routes[message.__class__, route.reply, to, route.lane.hops, asking] = route
 
     async def request(
-        self, route: Route[R], message: Message, timeout_s: float, cause: Cause | str, *, queue_s: float = 0.0
+        self, route: RequestRoute[R], message: Message, timeout_s: float, cause: Cause | str, *, queue_s: float = 0.0
     ) -> R:
         """Asks one agent and returns its answer. If the caller is cancelled, the agent's handler is, too.
 
@@ -397,7 +403,9 @@ class Port:
             raise DeadlineExceeded(f"{route.what}: the caller's deadline has passed")
         loop = bus.loop
         until_s = loop.time() + timeout_s
-        call = Call(loop.create_future(), route.what, timeout_s, route.to, self, until_s + queue_s if queue_s else 0.0)
+        call = RequestCall(
+            loop.create_future(), route.what, timeout_s, route.to, self, until_s + queue_s if queue_s else 0.0
+        )
         if timeout_s > 2 * LOOK_S:
             call.due_s = until_s  # noted at the next look
         else:
@@ -425,7 +433,7 @@ class Port:
     async def request_plain(self, subject: str, message: Message, reply: type[R], timeout_s: float) -> R:
         """Like `request`, in plain protobuf, to an agent that knows nothing of frames."""
         bus = self.bus
-        call = Call(bus.loop.create_future(), f"{full_name(message)} to {subject!r}", timeout_s)
+        call = RequestCall(bus.loop.create_future(), f"{full_name(message)} to {subject!r}", timeout_s)
         call.plain = True
         bucket = bus.deadlines.add(call, bus.loop.time() + timeout_s)
         try:
@@ -440,7 +448,7 @@ class Port:
 
     async def gather(
         self,
-        routes: Sequence[Route[R]] | Route[R],
+        routes: Sequence[RequestRoute[R]] | RequestRoute[R],
         message: Message,
         timeout_s: float,
         cause: Cause | str,
@@ -461,8 +469,8 @@ class Port:
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed.
         """
         bus = self.bus
-        named: Sequence[Route[R]] = () if isinstance(routes, Route) else routes
-        route = routes if isinstance(routes, Route) else routes[0]
+        named: Sequence[RequestRoute[R]] = () if isinstance(routes, RequestRoute) else routes
+        route = routes if isinstance(routes, RequestRoute) else routes[0]
         call = GatherCall(
             bus.loop.create_future(),
             route.what,
@@ -503,7 +511,9 @@ class Port:
             )
         return call.replies
 
-    def ask(self, route: Route[R], message: Message, call: Call, timeout_s: float, cause: Cause | str) -> None:
+    def ask(
+        self, route: RequestRoute[R], message: Message, call: RequestCall, timeout_s: float, cause: Cause | str
+    ) -> None:
         """Sends a request, without a deadline if `timeout_s` is infinite. The call gets its answers until it is removed
         from the calls of the bus.
 
@@ -566,18 +576,18 @@ class Port:
         else:
             self._begin_answers(lane, payload, sequence)
 
-    def _begin_answers(self, lane: Lane, payload: bytes, sequence: int) -> None:
+    def _begin_answers(self, lane: MessageBatch, payload: bytes, sequence: int) -> None:
         """Puts the first answer into a frame."""
         if lane.payloads:
             self.bus.emit(lane)
         lane.answer(payload, sequence)
         self.bus.gathered(lane)
 
-    def parts_lane(self, inbox: str, type_name: str, hops: int) -> Lane:
+    def parts_lane(self, inbox: str, type_name: str, hops: int) -> MessageBatch:
         """Collects parts of answers to one node."""
         return self.lane(f"{inbox}#", type_name, hops, inbox, node=self.bus.node)
 
-    def say(self, lane: Lane, payload: bytes, sequence: int, number: int) -> None:
+    def say(self, lane: MessageBatch, payload: bytes, sequence: int, number: int) -> None:
         """Sends part `number` of the answer to request `sequence`, or its end as number 0. Raises `PayloadTooLarge`."""
         if len(payload) > lane.limit and len(payload) + lane.overhead > self.bus.transport.max_payload:
             raise PayloadTooLarge(
@@ -591,7 +601,7 @@ class Port:
         lane.begin_part(payload, sequence, number)
         self.bus.gathered(lane)
 
-    def _answer_lane(self, inbox: str, message: Message, hops: int) -> Lane:
+    def _answer_lane(self, inbox: str, message: Message, hops: int) -> MessageBatch:
         self._answers = _with_room(self._answers)
         lane = self._answers[inbox, message.__class__, hops] = self.lane(inbox, full_name(message), hops)
         return lane
@@ -613,9 +623,9 @@ class Port:
         hops: int,
         subject: str = "",
         *,
-        asking: Asking | None = None,
+        asking: RequestOptions | None = None,
         node: str = "",
-    ) -> Lane:
+    ) -> MessageBatch:
         """The lane to a subject; `key` tells lanes of one subject apart: those that carry calls from the others."""
         lane = self._lanes.get((key, type_name, hops))
         if lane is None:
@@ -624,19 +634,21 @@ class Port:
             self._lanes[key, type_name, hops] = lane
         return lane
 
-    def _new_lane(self, subject: str, type_name: str, hops: int, asking: Asking | None = None, node: str = "") -> Lane:
+    def _new_lane(
+        self, subject: str, type_name: str, hops: int, asking: RequestOptions | None = None, node: str = ""
+    ) -> MessageBatch:
         warn_of_default_package(self.bus.transport, type_name)
         guard = self.bus.guard
         sealing = guard.overhead if guard else 0
         max_payload = self.bus.transport.max_payload
-        return Lane(subject, type_name, self.source, hops, max_payload, sealing, asking=asking, node=node)
+        return MessageBatch(subject, type_name, self.source, hops, max_payload, sealing, asking=asking, node=node)
 
-    def _check(self, lane: Lane, payload: bytes, cause: Cause | str = "", *, live: bool = True) -> None:
+    def _check(self, lane: MessageBatch, payload: bytes, cause: Cause | str = "", *, live: bool = True) -> None:
         transport = self.bus.transport
         if live and not transport.connected:
             if self.bus.closed:
                 raise NotConnected(f"the node of {self.source!r} was stopped: make and start a new one")
-            if isinstance(transport, Refusing) and (refusal := transport.refusal) is not None:
+            if isinstance(transport, RefusableTransport) and (refusal := transport.refusal) is not None:
                 raise refusal
             raise NotConnected(f"no link to {transport.url}: try again when the node is connected")
         if self.bus.guard is not None:

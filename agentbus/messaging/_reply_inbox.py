@@ -20,7 +20,7 @@ BROKER_ONLY = ".own.r"
 "no responders" comes there; answers go to the subject without it and the numbers before it."""
 
 
-class OwnInbox:
+class ReplyInbox:
     """One node's.
 
     Args:

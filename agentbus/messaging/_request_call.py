@@ -60,7 +60,7 @@ class Responder:
         self.resumed: asyncio.Task[None] | None = None
 
 
-class Call:
+class RequestCall:
     """A request that waits for one answer, its bytes and their type.
 
     Attributes:

@@ -55,7 +55,7 @@ class Attempts:
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class RetryPolicy:
     """How many attempts a behavior makes.
 
     Attributes:

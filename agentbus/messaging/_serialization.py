@@ -25,10 +25,10 @@ from ._frames import (
     NO_CAUSE,
     PLAIN,
     SEALED,
-    Asking,
     Cause,
     Frame,
     MessageId,
+    RequestOptions,
     cause_bytes,
     decode_frame,
     encode_frame,
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AgentFailed",
-    "Asking",
+    "RequestOptions",
     "CAUSE_BYTES",
     "Cause",
     "Credit",

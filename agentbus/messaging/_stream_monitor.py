@@ -19,7 +19,7 @@ NEARLY_FULL, CALM = 0.8, 0.7
 """Shares of a limit above which a warning is given, and below which the next one may be."""
 
 
-class _Reader:
+class _ConsumerProgress:
     """A consumer of this node.
 
     Attributes:
@@ -38,7 +38,7 @@ class _Reader:
         self.next = self.waiting = self.told = 0
 
 
-class StreamWatch:
+class StreamMonitor:
     """One node's.
 
     Args:
@@ -58,7 +58,7 @@ class StreamWatch:
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
         self._full: set[str] = set()
-        self._readers: dict[str, _Reader] = {}
+        self._readers: dict[str, _ConsumerProgress] = {}
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
@@ -74,7 +74,7 @@ class StreamWatch:
     def read_by(self, consumer: str, filters: Sequence[str], lost: Callable[[int], None]) -> None:
         """A consumer of this node reads the log; `lost` is told how many of its events the limits have dropped before
         they reached it, at most."""
-        self._readers[consumer] = _Reader(filters, lost)
+        self._readers[consumer] = _ConsumerProgress(filters, lost)
 
     async def _run(self, transport: Inspecting) -> None:
         while True:
@@ -93,7 +93,9 @@ class StreamWatch:
         for consumer, reader in list(self._readers.items()):
             await self._look_at(transport, state, consumer, reader)
 
-    async def _look_at(self, transport: Inspecting, state: StreamState, consumer: str, reader: _Reader) -> None:
+    async def _look_at(
+        self, transport: Inspecting, state: StreamState, consumer: str, reader: _ConsumerProgress
+    ) -> None:
         """Finds events that the log has dropped before a consumer got them: an event that was known to wait; or all
         missing events, if the log has only events for this consumer."""
         log = self._streams.log

@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
 from ._notes import resume
 from ._port import PATIENT, TIMED, Port
-from ._request_call import Call, Responder
+from ._request_call import RequestCall, Responder
 from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error
 
 WINDOW = 64
@@ -40,7 +40,7 @@ def cost(payload: bytes) -> int:
     return 1 + (len(payload) >> 12)
 
 
-class Flow(Responder):
+class ResponderStream(Responder):
     """The parts of one agent's answer.
 
     Attributes:
@@ -61,11 +61,11 @@ class Flow(Responder):
         self.granted_s = now
 
 
-Item = tuple[Flow | None, str | None, "bytes | AgentBusError | None"]
+Item = tuple[ResponderStream | None, str | None, "bytes | AgentBusError | None"]
 """A part: its flow, type and bytes. Or, without a type, the end of a flow, with its error if it has failed."""
 
 
-class Reading:
+class ChunkQueue:
     """What has come of one answer, or of several, and is not read yet.
 
     Attributes:
@@ -106,7 +106,7 @@ class Reading:
         return self._wake
 
 
-class PartsCall(Call):
+class StreamingCall(RequestCall):
     """A request whose answers may come in parts. A whole answer is one part.
 
     Args:
@@ -126,7 +126,7 @@ class PartsCall(Call):
     def __init__(
         self,
         port: Port,
-        reading: Reading,
+        reading: ChunkQueue,
         what: str,
         *,
         of: str = "",
@@ -150,12 +150,12 @@ class PartsCall(Call):
         self._contact_s += seconds
 
     def new_responder(self, source: str, epoch: int, where: str, now: float) -> Responder:
-        return Flow(source, epoch, where, now)
+        return ResponderStream(source, epoch, where, now)
 
     # -- what comes ------------------------------------------------------------------------------------------------
 
     def part(self, kind: str, responder: Responder, payload: bytes, number: int) -> None:
-        assert isinstance(responder, Flow)
+        assert isinstance(responder, ResponderStream)
         if responder.over or responder.resumed:
             return
         if number == responder.got + 1:
@@ -191,7 +191,7 @@ class PartsCall(Call):
         self._over(flow, None)
 
     def signed(self, responder: Responder, parts: int, *, begun: bool) -> None:
-        assert isinstance(responder, Flow)
+        assert isinstance(responder, ResponderStream)
         super().signed(responder, 0, begun=begun)
         if parts > responder.got and not responder.over:
             self._missing(responder, parts)
@@ -200,33 +200,33 @@ class PartsCall(Call):
             responder.until = max(responder.until, responder.taken + responder.window)
             self._grant(responder)
 
-    def _flow(self, source: str) -> Flow:
+    def _flow(self, source: str) -> ResponderStream:
         responders = (self.responders or {}).values()
         found = next((each for each in responders if each.source == source and not each.over), None)
         if found is None:
             found = self.meet(source, 0, "", self.future.get_loop().time())
-        assert isinstance(found, Flow)
+        assert isinstance(found, ResponderStream)
         return found
 
-    def _missing(self, flow: Flow, count: int) -> None:
+    def _missing(self, flow: ResponderStream, count: int) -> None:
         missing = f"part {count} is" if count == flow.got + 1 else f"parts {flow.got + 1} to {count} are"
         text = f"{self.what}: {missing} missing: a connection was lost meanwhile: ask again"
         self._interrupted(flow, DeadlineExceeded(text))
 
-    def _interrupted(self, flow: Flow, error: AgentBusError) -> None:
+    def _interrupted(self, flow: ResponderStream, error: AgentBusError) -> None:
         if not resume(self, flow, error):
             self._give_up(flow, error)
 
-    def end_resumed(self, flow: Flow, error: AgentBusError | None) -> None:
+    def end_resumed(self, flow: ResponderStream, error: AgentBusError | None) -> None:
         """An answer that was continued from its journal has ended."""
         self._over(flow, error)
 
-    def _give_up(self, flow: Flow, error: AgentBusError) -> None:
+    def _give_up(self, flow: ResponderStream, error: AgentBusError) -> None:
         """One agent's answer can't be had whole: ends its work."""
         self.bus.lookout.leave(self, flow)
         self._over(flow, error)
 
-    def _over(self, flow: Flow, error: AgentBusError | None) -> None:
+    def _over(self, flow: ResponderStream, error: AgentBusError | None) -> None:
         """One agent's answer has ended."""
         flow.over = True
         self.reading.put((flow, None, error))
@@ -249,10 +249,10 @@ class PartsCall(Call):
     # -- what does not come ----------------------------------------------------------------------------------------
 
     def lost(self, responder: Responder, why: str) -> None:
-        assert isinstance(responder, Flow)
+        assert isinstance(responder, ResponderStream)
         self._interrupted(responder, DeadlineExceeded(f"{self.what}: {why}"))
 
-    def lost_part(self, flow: Flow, error: AgentBusError) -> None:
+    def lost_part(self, flow: ResponderStream, error: AgentBusError) -> None:
         """A part has come that can't be had whole: its answer ends there."""
         self.reading.items = deque(item for item in self.reading.items if item[0] is not flow)
         self._give_up(flow, error)
@@ -296,7 +296,7 @@ class PartsCall(Call):
 
     # -- credit ----------------------------------------------------------------------------------------------------
 
-    def took(self, flow: Flow) -> None:
+    def took(self, flow: ResponderStream) -> None:
         """Half of the credit was read: gives more."""
         if flow.over:
             return
@@ -310,7 +310,7 @@ class PartsCall(Call):
         flow.next = flow.taken + (flow.window >> 1)
         self._grant(flow)
 
-    def _grant(self, flow: Flow) -> None:
+    def _grant(self, flow: ResponderStream) -> None:
         if flow.where and self.port is not None:
             with suppress(AgentBusError):  # there is no link: the next sign of life brings it again
                 self.port.put(flow.where, Credit(agent=flow.source, request=self.sequence, until=flow.until), 0, "")

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from ._bus import Bus
 
 
-class Ear:
+class FrameSubscription:
     """Reads what comes and hands it to a listener. A node of many agents has several for each, so they are small.
 
     Args:

@@ -31,7 +31,7 @@ from ..agents._middleware import Handler
 from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits
-from ..messaging._accepted_requests import Handling
+from ..messaging._accepted_requests import HandlerTask
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name, parse_json
 from ..observability._counters import Counters
@@ -146,7 +146,7 @@ class Worker(ABC):
         self.mailbox = (FairMailbox if fair else Mailbox)(spec.mailbox, spec.mailbox_bytes)
         rate = spec.rate or (limits.per_sender if limits is not None and spec.overflow != "block" else None)
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
-        self.tasks: dict[asyncio.Task[None], Handling | None] = {}
+        self.tasks: dict[asyncio.Task[None], HandlerTask | None] = {}
         self.turns: KeyTurns | None = None
         self._watches_queue = False  # whether `_saturated` has been called for the present queue
         self._fresh: set[asyncio.Task[None]] | None = None  # of these, those that have taken nothing yet

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple, cast, get_type_hints
 
-from ..messaging._cause_history import Causes, Sent, SentAnswer, SentMessage, place_of
+from ..messaging._cause_history import CauseHistory, Sent, SentAnswer, SentMessage, place_of
 
 MOST_ASKED = 2000
 """Requests that one question names."""
@@ -49,7 +49,7 @@ def questions_for_answers(requests: Iterable[str]) -> list[bytes]:
     return questions
 
 
-def found(causes: Causes, question: bytes) -> Iterator[Sent | None] | None:
+def found(causes: CauseHistory, question: bytes) -> Iterator[Sent | None] | None:
     """What a node has to tell; None if that is no question about causes."""
     asked = _object(question)
     about, answers = asked.get("about"), asked.get("answers")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from ..errors import AgentBusError
 
 if TYPE_CHECKING:
-    from ..messaging._cause_history import Causes
+    from ..messaging._cause_history import CauseHistory
     from ..transports._interface import Transport
 
 BATCH = 16
@@ -32,7 +32,7 @@ class Explainer:
         causes: what the node has sent lately.
     """
 
-    def __init__(self, node: str, transport: Transport, causes: Causes) -> None:
+    def __init__(self, node: str, transport: Transport, causes: CauseHistory) -> None:
         self._node = node
         self._transport = transport
         self._causes = causes

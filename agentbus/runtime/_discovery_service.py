@@ -21,7 +21,7 @@ from ._discovery_protocol import AgentInfo, asked, response, subjects
 from ._discovery_responder import RollCall
 
 if TYPE_CHECKING:
-    from ..messaging._cause_history import Causes
+    from ..messaging._cause_history import CauseHistory
     from ..transports._interface import Headers, Subscription, Transport
     from ._agent_runner import AgentCell
 
@@ -58,7 +58,7 @@ class Presence:
         why = transport.subscribe(Subjects(self._realm).why(), self._tell_why)
         self._subscriptions = [why, *(transport.subscribe(subject, self._answer) for subject in subjects())]
 
-    def explain(self, causes: Causes) -> None:
+    def explain(self, causes: CauseHistory) -> None:
         """Also tells what caused the node's messages. Call it after `open`."""
         if self._transport is not None:
             self._explainer = Explainer(self._node, self._transport, causes)

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from .._subjects import type_token
 from ..agents._host_protocols import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
-from ..messaging._attempt_store import AttemptLog
+from ..messaging._attempt_store import AttemptStore
 from ..messaging._dead_letters import REST_TYPE, RETURNED
 from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
@@ -80,7 +80,7 @@ class DurableIntake:
         """Begins to consume. Raises `StorageFailed`, `NotConnected`."""
         streams, subjects, consume = self._realm.streams, self._realm.subjects, self._bus.transport.consume
         await streams.ensure()
-        self._worker.begin(self._name, AttemptLog(self._bus, streams.seen, self._name, streams.ensure_seen))
+        self._worker.begin(self._name, AttemptStore(self._bus, streams.seen, self._name, streams.ensure_seen))
         events = ConsumerSpec(
             stream=streams.log,
             name=self._name,

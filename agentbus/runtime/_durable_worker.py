@@ -40,7 +40,7 @@ from ..errors import (
 from ..messaging._dead_letters import bury
 from ..messaging._large_receive import LargeJob
 from ..messaging._large_send import SLOWEST
-from ..messaging._retry_policy import Attempts, Patience
+from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, Worker, failure_of
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from ..agents._behavior_specs import OnSpec
     from ..agents._host_protocols import AgentView
     from ..agents._middleware import Handler
-    from ..messaging._attempt_store import AttemptLog
+    from ..messaging._attempt_store import AttemptStore
     from ..messaging._inbound_message import Inbound
 
 MAX_IN_FLIGHT = 256
@@ -90,9 +90,9 @@ class DurableWorker(Worker):
     def __init__(self, host: AgentView, spec: OnSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self.on_spec = spec
-        self._patience = Patience(spec.max_deliver, spec.exact)
+        self._patience = RetryPolicy(spec.max_deliver, spec.exact)
         self._first = (1, self._patience.spent(_FIRST))
-        self._attempts: AttemptLog | None = None
+        self._attempts: AttemptStore | None = None
         self._consumer = ""
         self._held: dict[Hashable, Job] = {}
         self._settled: set[Hashable] = set()
@@ -101,7 +101,7 @@ class DurableWorker(Worker):
         self._reported_s = 0.0  # the last report of progress
         self._notes: set[asyncio.Task[None]] = set()  # return events whose handlers were cut off
 
-    def begin(self, consumer: str, attempts: AttemptLog) -> None:
+    def begin(self, consumer: str, attempts: AttemptStore) -> None:
         """Jobs will come from that consumer."""
         self._consumer, self._attempts = consumer, attempts
 
@@ -254,7 +254,7 @@ class DurableWorker(Worker):
     # -- attempts --------------------------------------------------------------------------------------------------
 
     @property
-    def _log(self) -> AttemptLog:
+    def _log(self) -> AttemptStore:
         assert self._attempts is not None
         return self._attempts
 

@@ -23,7 +23,7 @@ from ._executor_registry import Workplaces
 from ._keyed_queue import KeyTurns, Taken
 
 if TYPE_CHECKING:
-    from ..messaging._accepted_requests import Handling
+    from ..messaging._accepted_requests import HandlerTask
     from ..messaging._inbound_message import Inbound
     from ._request_worker import RequestWorker
 
@@ -81,11 +81,11 @@ class NodeKeys:
         hash(key)
         return (key,)  # None is a key, too
 
-    def taker(self, handling: Handling, key_of: KeyOf) -> Callable[[], Taken | None]:
+    def taker(self, handling: HandlerTask, key_of: KeyOf) -> Callable[[], Taken | None]:
         """A function that a task calls when its last request has ended. It returns the next request, or None."""
         return partial(self.turns.next, handling.task, key_of)
 
-    def ended(self, handling: Handling, request: Taken, *, failed: bool) -> None:
+    def ended(self, handling: HandlerTask, request: Taken, *, failed: bool) -> None:
         """Called when a handler has returned, or has `failed` by an exception or a cancellation."""
         if not self._workplaces.by_agent:
             return
@@ -135,7 +135,7 @@ class _Turn:
     held: Callable[[], bool]
     over: asyncio.Future[None]
     started: bool = False
-    handling: Handling | None = None
+    handling: HandlerTask | None = None
 
     def finish(self, _: object = None) -> None:
         if not self.over.done():
@@ -159,10 +159,10 @@ class RealmKeys(NodeKeys):
     def normalize(self, key: object) -> Hashable:
         return self._locks.name_of(key)
 
-    def taker(self, handling: Handling, key_of: KeyOf) -> Callable[[], Taken | None]:
+    def taker(self, handling: HandlerTask, key_of: KeyOf) -> Callable[[], Taken | None]:
         return partial(self._next, handling, key_of)
 
-    def _next(self, handling: Handling, key_of: KeyOf) -> Taken | None:
+    def _next(self, handling: HandlerTask, key_of: KeyOf) -> Taken | None:
         while True:
             if (skipped := self._admitted.get(self.turns.key_of(handling.task))) is not None:
                 skipped.finish()  # its handler was not called
@@ -175,7 +175,7 @@ class RealmKeys(NodeKeys):
                 return taken
             self._reject([taken], "the lock of its key was lost")
 
-    def ended(self, handling: Handling, request: Taken, *, failed: bool) -> None:
+    def ended(self, handling: HandlerTask, request: Taken, *, failed: bool) -> None:
         turn = self._admitted.get(self.turns.key_of(handling.task))
         self.turns.release(handling.task)
         if turn is None:  # the node has crashed
@@ -249,7 +249,7 @@ class RealmKeys(NodeKeys):
         finally:
             del self._admitted[key]
 
-    def _interrupt(self, handling: Handling) -> None:
+    def _interrupt(self, handling: HandlerTask) -> None:
         host, name = self._worker.host, self._worker.spec.name
         if handling.inbound is not None:
             host.log.warning("a handler was cancelled because the lock of its key could not be renewed", behavior=name)

@@ -14,11 +14,11 @@ from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
-from ..messaging._large_receive import Arrivals
-from ..messaging._large_send import Departures
+from ..messaging._large_receive import LargeMessageReceiver
+from ..messaging._large_send import LargeMessageSender
 from ..messaging._port import Port
 from ..messaging._serialization import AgentFailed, full_name
-from ..messaging._stream_monitor import StreamWatch
+from ..messaging._stream_monitor import StreamMonitor
 from ..transports._interface import FrameGuard, StreamLimits, Transport
 from ._context_vars import CleanContexts
 from ._failure_reports import Reporting
@@ -51,7 +51,7 @@ class Connection:
     bus: Bus
     port: Port
     streams: DurableStreams
-    stream_watch: StreamWatch
+    stream_watch: StreamMonitor
     routes: Routes
     content_door: Door
 
@@ -102,7 +102,7 @@ class Connection:
             bus.trust_broker_only()
         self.streams = DurableStreams(self.transport, self._subjects, self._stream_limits)
         bus.shared(CleanContexts)
-        self.stream_watch = StreamWatch(self.transport, self.streams, log, dead=self._identity is None)
+        self.stream_watch = StreamMonitor(self.transport, self.streams, log, dead=self._identity is None)
         self.streams.when_ready = self.stream_watch.begin
         self.port = Port(bus, self._node, self.streams.ensure)
         self.routes = Routes(bus, self.reporting.coalesced)
@@ -119,8 +119,8 @@ class Connection:
         answers = identity is None or identity.hears_all
         self.content_door = Door(bus, self.port, self._content_folder, key_holders, answers=answers)
         carrier = ContentCarrier(self.port, self.content_door.station, self.streams)
-        bus.departures = Departures(carrier, bus.loop)
-        bus.arrivals = Arrivals(carrier, self.port)
+        bus.departures = LargeMessageSender(carrier, bus.loop)
+        bus.arrivals = LargeMessageReceiver(carrier, self.port)
         bus.on_lost = self.reporting.lost
 
     async def close(self, *, crash: bool = False) -> None:

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError
-from ..messaging._backpressure import Question
+from ..messaging._backpressure import PingCall
 from ..messaging._serialization import Pace
 
 if TYPE_CHECKING:
     from ..agents._host_protocols import AgentView
     from ..messaging._inbound_message import Inbound
-    from ..messaging._request_call import Call
+    from ..messaging._request_call import RequestCall
 
 TIMEOUT_S = 30.0
 """Seconds in which another node has to answer."""
@@ -44,7 +44,7 @@ class ReplicaProbe:
         bus = port.bus
         self._attempts += 1
         self._answered_itself = False
-        call = Question(bus.loop.create_future(), name, self, TIMEOUT_S)
+        call = PingCall(bus.loop.create_future(), name, self, TIMEOUT_S)
         call.begin(bus.deadlines, bus.loop.time() + TIMEOUT_S)
         try:
             port.ask(port.route_to(Pace(), Pace, name, 0), Pace(), call, TIMEOUT_S, "")
@@ -60,7 +60,7 @@ class ReplicaProbe:
     def check_no_more(self) -> None:
         """See `Asker`. The error of an older node is an answer like any other."""
 
-    def answered(self, call: Call, error: AgentBusError | None) -> None:
+    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
         """See `Asker`."""
         call.end()
         self._host.port.bus.calls.remove(call)

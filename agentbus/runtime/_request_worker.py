@@ -2,7 +2,7 @@
 
 A handler is cancelled for one of two reasons. Either nobody wants the answer any more: the deadline has passed, or the
 buyer of a contract has cancelled it. Or the agent is stopped or restarted. Both arrive as a `CancelledError`.
-`Handling` tells them apart, because only after the first one this worker goes on with the next request.
+`HandlerTask` tells them apart, because only after the first one this worker goes on with the next request.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ..agents._host_protocols import AgentView
 from ..agents._middleware import Handler
 from ..errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, said
 from ..limits import Bucket
-from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, Handling, key_of
+from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import full_name
@@ -82,7 +82,7 @@ class RequestWorker(Worker):
     def port(self) -> Port:
         return self.host.port
 
-    def running(self) -> Iterator[Handling]:
+    def running(self) -> Iterator[HandlerTask]:
         """The tasks of its handlers: see `Accepting`."""
         return (handling for handling in self.tasks.values() if handling is not None)
 
@@ -145,7 +145,7 @@ class RequestWorker(Worker):
     async def _run(self, context: contextvars.Context) -> None:
         host, counters = self.host, self.counters
         time = host.port.bus.loop.time
-        handling = Handling(host.port)
+        handling = HandlerTask(host.port)
         self.tasks[handling.task] = handling
         start = now = time()
         clean, unchanged = context.copy(), self.contexts.unchanged
@@ -192,7 +192,7 @@ class RequestWorker(Worker):
                 await asyncio.sleep(0)
                 start = now = time()
 
-    def _begin_one(self, taken: Taken, now: float, handling: Handling) -> Taken | None:
+    def _begin_one(self, taken: Taken, now: float, handling: HandlerTask) -> Taken | None:
         """Begins with a request: the deadline counts, and its requester can cancel the handler. Returns None if nobody
         waits for the answer any more, which is counted."""
         inbound, index = taken
@@ -223,13 +223,13 @@ class RequestWorker(Worker):
                 handling.note()
         return inbound, index
 
-    def _speaking(self, inbound: Inbound, index: int, handling: Handling) -> Context:
+    def _speaking(self, inbound: Inbound, index: int, handling: HandlerTask) -> Context:
         """The context of a request that is answered in parts. Raises `SchemaMismatch`."""
         handling.speech = speech = speech_for(self.host, self.spec, inbound, index, handling)
         self.host.port.bus.pending.speaks(key_of(self.host.port, inbound, index), handling)
         return SpeakingContext(speech)
 
-    def _spoken(self, reply: object, handling: Handling) -> None:
+    def _spoken(self, reply: object, handling: HandlerTask) -> None:
         """Ends an answer in parts. Raises `TypeError` if it was none."""
         speech = handling.speech
         forgotten = reply is None and isinstance(speech, Speech) and speech.heard
@@ -239,7 +239,7 @@ class RequestWorker(Worker):
             speech.end()
 
     def _broke_off(
-        self, inbound: Inbound, index: int, raised: BaseException, handling: Handling, *, parsed: bool
+        self, inbound: Inbound, index: int, raised: BaseException, handling: HandlerTask, *, parsed: bool
     ) -> bool:
         """Answers a request whose handler raised. Returns whether the worker ends with it."""
         if self.keys is not None:

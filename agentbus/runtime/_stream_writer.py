@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from ..agents._context import Context
 from ..agents._middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
-from ..messaging._accepted_requests import BEAT_S, Handling
+from ..messaging._accepted_requests import BEAT_S, HandlerTask
 from ..messaging._large_send import MOST
 from ..messaging._port import serialize
 from ..messaging._serialization import LastPart, full_name
@@ -65,7 +65,7 @@ class Speech(ABC):
         parts: how many there were so far.
     """
 
-    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: Handling) -> None:
+    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         self.host = host
         self.spec = spec
         self.inbound = inbound
@@ -144,7 +144,7 @@ class Speech(ABC):
 class FramedSpeech(Speech):
     """To an agent or a node."""
 
-    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: Handling) -> None:
+    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
         frame = inbound.frame
         self._lane = host.port.parts_lane(inbound.inbox, full_name(spec.reply), frame.hops + 1)
@@ -240,7 +240,7 @@ class FramedSpeech(Speech):
 class PlainSpeech(Speech):
     """To a client that does not use agentbus. The handler is cancelled when the broker says that nobody listens."""
 
-    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: Handling) -> None:
+    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
         self._due_s = float("-inf")
         self._watch = host.port.bus.foreign.watch_for(self._left)
@@ -275,7 +275,7 @@ class PlainSpeech(Speech):
 class JoinedSpeech(Speech):
     """To a requester that wants one whole answer."""
 
-    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: Handling) -> None:
+    def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
         self._said: list[Message] = []
         self._size = 0
@@ -345,7 +345,7 @@ class SpeakingContext(Context):
         return super()._remaining_s()
 
 
-def speech_for(host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: Handling) -> Speech:
+def speech_for(host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> Speech:
     """The way to answer that request. Raises `SchemaMismatch` if its requester can't have the answer."""
     frame = inbound.frame
     kind: type[Speech]

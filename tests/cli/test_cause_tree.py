@@ -14,7 +14,7 @@ from agentbus.cli._why._cause_tree import Tree
 from agentbus.cli._why._chain_search import Chain
 from agentbus.cli._why._tree_output import ANSWERS, records, rows
 from agentbus.errors import Busy
-from agentbus.messaging._cause_history import LEFT_TYPE, Causes, SentAnswer, SentMessage
+from agentbus.messaging._cause_history import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
 from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure
 from agentbus.runtime._cause_protocol import (
     MOST_ASKED,
@@ -37,7 +37,9 @@ def own(number: int) -> str:
     return f"a:{NODE}:{number}"
 
 
-def sent(causes: Causes, number: int, cause: str = "", first: str = "", *, at_us: int = 0, asks: bool = True) -> None:
+def sent(
+    causes: CauseHistory, number: int, cause: str = "", first: str = "", *, at_us: int = 0, asks: bool = True
+) -> None:
     """Keeps message `number`."""
     deadlines = [500] if asks else []
     led = [(Cause(cause, first or cause), 1)] if cause else []
@@ -45,14 +47,16 @@ def sent(causes: Causes, number: int, cause: str = "", first: str = "", *, at_us
     causes.sent("r.to.b.t-Ask" if asks else "r.ev.t-Ask.x.y", frame)
 
 
-def answered(causes: Causes, request: int, number: int, *, agent: str = "b", error: Exception | None = None) -> None:
+def answered(
+    causes: CauseHistory, request: int, number: int, *, agent: str = "b", error: Exception | None = None
+) -> None:
     payload = to_failure(error).SerializeToString() if error else b""
     kind = FAILURE_TYPE if error else "t.Reply"
     frame = Frame(kind, agent, NODE + 1, 2, number, 1000 * request + 2500, [payload], [], [], [request])
     causes.sent(f"r.in.n1.{NODE:x}", frame)
 
 
-def explored(wanted: str, nodes: Mapping[str, Causes]) -> tuple[Chain, int]:
+def explored(wanted: str, nodes: Mapping[str, CauseHistory]) -> tuple[Chain, int]:
     """The chain after as many rounds of questions as it needs, and their number."""
     chain, rounds = Chain(wanted), 0
     while questions := chain.questions():
@@ -71,7 +75,7 @@ def drawn(chain: Chain, limit: int = 1000) -> list[str]:
 
 
 def test_the_tree_is_the_same_whichever_of_its_messages_is_asked_for() -> None:
-    n1, n2 = Causes(), Causes()
+    n1, n2 = CauseHistory(), CauseHistory()
     sent(n1, 1)
     sent(n1, 2, own(1))
     sent(n1, 3, own(2), own(1), asks=False)
@@ -94,7 +98,7 @@ def test_the_tree_is_the_same_whichever_of_its_messages_is_asked_for() -> None:
 
 
 def test_messages_that_nobody_has_kept_are_known_by_their_ids() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     sent(causes, 2, own(1))
     sent(causes, 4, own(3), own(1))
     sent(causes, 5, "invoice 7", own(1))
@@ -115,7 +119,7 @@ def test_messages_that_nobody_has_kept_are_known_by_their_ids() -> None:
 
 def test_of_a_message_whose_sender_has_ended_its_answers_and_what_it_caused_are_known() -> None:
     """The other node keeps no message of the one that ended: that one was alone on a node."""
-    causes = Causes()
+    causes = CauseHistory()
     answered(causes, 1, 11, error=Busy("later"))
     answered(causes, 7, 12)
     led = Frame("t.Ask", "b", NODE + 1, 2, 20, 5000, [b""], [500], [], [], causes=[(Cause(own(1), own(1)), 1)])
@@ -138,7 +142,7 @@ def test_of_a_message_whose_sender_has_ended_its_answers_and_what_it_caused_are_
 
 def test_a_requester_that_has_stopped_waiting_is_told_from_an_answer() -> None:
     def ended(*answers: SentAnswer) -> list[str]:
-        causes = Causes()
+        causes = CauseHistory()
         sent(causes, 1)
         chain, _ = explored(own(1), {"n1": causes})
         chain.take([written("n2", answer) for answer in answers])
@@ -164,7 +168,7 @@ def test_an_answer_to_no_agent_belongs_to_no_message() -> None:
 
 
 def test_of_many_answers_the_first_are_shown_and_all_are_told() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     sent(causes, 1)
     for number in range(ANSWERS + 5):
         answered(causes, 1, 100 + number, agent=f"agent-{number}")
@@ -177,7 +181,7 @@ def test_of_many_answers_the_first_are_shown_and_all_are_told() -> None:
 
 
 def test_of_too_many_messages_those_near_the_wanted_one_are_shown() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     sent(causes, 1)
     for number in range(2, 1002):
         sent(causes, number, own(1))
@@ -205,7 +209,7 @@ def test_every_message_that_leads_to_the_first_is_there_once(
     causes: Sequence[int], lost: set[int], wanted: int, limit: int
 ) -> None:
     """Message 0 is the first. The others are caused by any, also by later ones and in circles, as liars may say."""
-    node = Causes()
+    node = CauseHistory()
     sent(node, 0)
     for number, cause in enumerate(causes, 1):
         if number not in lost:
@@ -241,11 +245,11 @@ def test_every_message_that_leads_to_the_first_is_there_once(
     ],
 )
 def test_what_is_no_question_has_no_answer(body: bytes) -> None:
-    assert found(Causes(), body) is None
+    assert found(CauseHistory(), body) is None
 
 
 def test_odd_requests_in_a_question_are_left_out() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     answered(causes, 1, 11)
     question = {"answers": {"x": [1], "²": [1], "9" * 5000: [1], str(NODE + 5): [[1]], str(NODE): [1, 1]}}
     entries = found(causes, json.dumps(question).encode())
@@ -274,7 +278,7 @@ def test_many_requests_are_asked_for_in_several_questions() -> None:
 
 
 async def test_a_node_tells_a_little_in_each_turn() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     for number in range(1, 1001):
         sent(causes, number, own(0))
     async with wire("memory://explaining") as client:

@@ -23,7 +23,7 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from agentbus.messaging._batching import FRAME_BYTES, Lane
+from agentbus.messaging._batching import FRAME_BYTES, MessageBatch
 from agentbus.messaging._bus import Bus
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._port import MAX_LANES, Port
@@ -529,7 +529,7 @@ async def test_a_guard_lives_as_long_as_its_bus_and_is_asked_before_anything_goe
         with pytest.raises(Unauthorized, match="not mallory"):
             mallory.post(Reading(), "", 0, "")
         assert a.bus.counters.frames_sent == 0
-        assert a.port.lane("x", "y", 0).overhead == Lane("x", "y", a.port.source, 0).overhead + Mirror.overhead
+        assert a.port.lane("x", "y", 0).overhead == MessageBatch("x", "y", a.port.source, 0).overhead + Mirror.overhead
     assert guard.life == ["city.a", "end"]
 
 

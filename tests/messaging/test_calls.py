@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from agentbus.errors import Busy, Closed, DeadlineExceeded, HandlerFailed, NoResponders, SchemaMismatch
-from agentbus.messaging._call_registry import Call, Calls, GatherCall, Replies, Reply, parse_reply
+from agentbus.messaging._call_registry import CallRegistry, GatherCall, Replies, Reply, RequestCall, parse_reply
 from agentbus.messaging._deadline_queue import DeadlineQueue
 from agentbus.messaging._serialization import FAILURE_TYPE, Frame, full_name, to_failure
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
@@ -15,12 +15,12 @@ from examples.climate.v1.climate_pb2 import Reading, TargetReply
 REPLY = full_name(TargetReply)
 
 
-def call(what: str = "TargetRequest to 'hall'") -> Call:
-    return Call(asyncio.get_running_loop().create_future(), what, 2.0)
+def call(what: str = "TargetRequest to 'hall'") -> RequestCall:
+    return RequestCall(asyncio.get_running_loop().create_future(), what, 2.0)
 
 
-def no_calls() -> Calls:
-    return Calls(DeadlineQueue(asyncio.get_running_loop()))
+def no_calls() -> CallRegistry:
+    return CallRegistry(DeadlineQueue(asyncio.get_running_loop()))
 
 
 def gather(at_most: int | None = None) -> GatherCall[TargetReply]:

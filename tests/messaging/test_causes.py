@@ -15,7 +15,7 @@ from agentbus.messaging._cause_history import (
     LEFT_TYPE,
     MOST,
     STEP,
-    Causes,
+    CauseHistory,
     Sent,
     SentAnswer,
     SentMessage,
@@ -211,12 +211,12 @@ def told(found: Collection[Sent | None]) -> list[Sent]:
     return [each for each in found if each is not None]
 
 
-def about(causes: Causes, message_id: str) -> list[str]:
+def about(causes: CauseHistory, message_id: str) -> list[str]:
     return [each.id for each in told([*causes.about(message_id)])]
 
 
 def test_a_message_is_found_by_its_id_by_its_cause_and_by_the_first_of_its_chain() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     led, further = Cause("a:1:1", "a:1:1", Payment("trip")), Cause("b:1:2", "a:1:1")
     causes.sent("r.to.hall.t-Ask", request(1, (led, 2), (further, 1), count=3))
     causes.sent("r.to.hall.t-Ask", request(4))
@@ -239,7 +239,7 @@ def test_a_budget_without_its_owner_is_written_and_read_as_the_first_release_did
 
 
 def test_an_answer_is_found_by_its_request_and_by_its_id() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     causes.sent(INBOX, answer(b"x", b"y"))
     found = SentAnswer("hall:7:101", "t.Reply", 20, f"{EPOCH}:6", "", 0)
     assert told([*causes.answers({EPOCH: {6, 9}})]) == [found]
@@ -248,14 +248,14 @@ def test_an_answer_is_found_by_its_request_and_by_its_id() -> None:
 
 
 def test_an_answer_has_the_name_of_its_agent_also_in_a_frame_of_several() -> None:
-    causes, frame = Causes(), answer(b"x", b"y")
+    causes, frame = CauseHistory(), answer(b"x", b"y")
     frame.sources = ["hall", "attic"]
     causes.sent(INBOX, frame)
     assert [each.id for each in causes.answers({EPOCH: {5, 6}}) if each] == ["hall:7:100", "attic:7:101"]
 
 
 def test_errors_are_kept_with_a_short_text() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     errors = (Busy("later"), HandlerFailed("x" * 5000, error_type="ValueError"))
     causes.sent(INBOX, answer(*(to_failure(error).SerializeToString() for error in errors), kind=FAILURE_TYPE))
     busy, failed = (each for each in causes.answers({EPOCH: {5, 6}}) if each)
@@ -265,7 +265,7 @@ def test_errors_are_kept_with_a_short_text() -> None:
 
 
 def test_of_an_answer_in_parts_its_end_is_kept() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     causes.sent(INBOX, answer(b"one", b"two", parts=[1, 1]))
     last = LastPart(parts=2).SerializeToString()
     causes.sent(INBOX, answer(b"two", last, parts=[2, 0]))
@@ -274,7 +274,7 @@ def test_of_an_answer_in_parts_its_end_is_kept() -> None:
 
 async def test_a_requester_that_has_stopped_waiting_is_kept_like_an_answer() -> None:
     async with Node("memory://left") as node:
-        causes, port = Causes(), node.port
+        causes, port = CauseHistory(), node.port
         ask = request(5, count=2)
         causes.left(port, Inbound(ask, "r.to.hall.t-Ask", f"{INBOX}_5_2", 0.0), 1, 3)
         causes.left(port, Inbound(ask, "r.to.hall.t-Ask", "", 0.0), 0, 3)
@@ -287,7 +287,7 @@ async def test_a_requester_that_has_stopped_waiting_is_kept_like_an_answer() -> 
 
 
 def test_an_id_without_a_sender_finds_what_the_message_has_caused() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     causes.sent("r.to.hall.t-Ask", request(1, (Cause("a:15:7", "a:1:1"), 1), (Cause("a:1:1", "a:1:1"), 1), count=2))
     assert about(causes, ":15:7") == [f"desk:{EPOCH}:1"]
     assert about(causes, ":5:7") == about(causes, ":7") == []
@@ -295,7 +295,7 @@ def test_an_id_without_a_sender_finds_what_the_message_has_caused() -> None:
 
 
 def test_what_is_kept_is_bounded_and_a_search_takes_breaks() -> None:
-    causes = Causes()
+    causes = CauseHistory()
     led = Cause("a:1:1", "a:1:1")
     for number in range(2 * MOST - KEPT):
         causes.sent("r.to.hall.t-Ask", request(1 + number, (led, 1)))

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.messaging._batching import FRAME_BYTES, Lane, joined
+from agentbus.messaging._batching import FRAME_BYTES, MessageBatch, joined
 from agentbus.messaging._budget_references import Payment
 from agentbus.messaging._serialization import MAX_FRAME_MESSAGES, NO_CAUSE, Cause, decode_frame, encode_frame
 
@@ -24,8 +24,8 @@ CAUSES: tuple[Cause | str, ...] = (
 """What the messages of one frame may be caused by; a text is a trace alone."""
 
 
-def lane() -> Lane:
-    return Lane("s", "examples.climate.v1.Reading", "hall", 3)
+def lane() -> MessageBatch:
+    return MessageBatch("s", "examples.climate.v1.Reading", "hall", 3)
 
 
 @given(
@@ -67,10 +67,10 @@ def test_what_goes_in_comes_out_in_order_with_its_trace(messages: list[tuple[byt
 def test_causes_and_traces_come_out_with_their_messages_in_frames_that_the_wire_takes(
     messages: list[tuple[bytes, Cause | str, bool]], max_payload: int
 ) -> None:
-    events, requests = (Lane("s", "examples.climate.v1.Reading", "hall", 2**31, max_payload) for _ in range(2))
+    events, requests = (MessageBatch("s", "examples.climate.v1.Reading", "hall", 2**31, max_payload) for _ in range(2))
     out: dict[bool, list[tuple[bytes, Cause, str]]] = {False: [], True: []}
 
-    def seal(lane: Lane) -> None:
+    def seal(lane: MessageBatch) -> None:
         frame, _ = lane.take(2**63, 2**62, 2**63)
         body = encode_frame(frame)
         assert len(body) + 2 <= max_payload
@@ -120,7 +120,7 @@ def test_a_lane_is_empty_after_its_frame_was_taken() -> None:
 @settings(max_examples=40, deadline=None)  # a frame is two hundred draws
 @given(data=st.data(), max_payload=st.integers(600, 4000))
 def test_no_frame_is_larger_than_the_wire_takes(data: st.DataObject, max_payload: int) -> None:
-    small = Lane("s", "t" * 20, "hall", 2**31, max_payload)
+    small = MessageBatch("s", "t" * 20, "hall", 2**31, max_payload)
     wanted = data.draw(st.sampled_from(["events", "requests", "answers"]))
     while True:
         payload = data.draw(st.sampled_from([b"", b"x", bytes(100)]))
@@ -178,17 +178,17 @@ def test_the_overhead_covers_what_a_frame_of_one_message_costs(columns: str) -> 
 def test_answers_of_several_agents_to_one_node_travel_together_where_they_fit(
     said: list[tuple[str, str, bytes]], max_payload: int
 ) -> None:
-    lanes: dict[tuple[str, str], Lane] = {}
+    lanes: dict[tuple[str, str], MessageBatch] = {}
     expected: dict[tuple[str, str], list[tuple[int, bytes]]] = {}
     for number, (source, subject, payload) in enumerate(said):
-        lane = lanes.setdefault((source, subject), Lane(subject, "t", source, 1, max_payload))
+        lane = lanes.setdefault((source, subject), MessageBatch(subject, "t", source, 1, max_payload))
         if lane.fits(payload):
             lane.answer(payload, number)
             expected.setdefault((source, subject), []).append((number, payload))
-    event = Lane("in.x", "t", "a", 1)
+    event = MessageBatch("in.x", "t", "a", 1)
     event.put(b"event")
     heard: dict[tuple[str, str], list[tuple[int, bytes]]] = {}
-    left = list(joined([*lanes.values(), event, Lane("idle", "t", "a", 1)]))
+    left = list(joined([*lanes.values(), event, MessageBatch("idle", "t", "a", 1)]))
     assert event in left
     for lane in left:
         frame, _ = lane.take(2**64 - 1, 2**63 - 100, 2**63)
@@ -205,7 +205,7 @@ def test_answers_of_several_agents_to_one_node_travel_together_where_they_fit(
 
 
 def test_answers_that_fit_are_one_frame_for_each_node() -> None:
-    lanes = [Lane(subject, "t", source, 1) for source in "abc" for subject in ("in.x", "in.y")]
+    lanes = [MessageBatch(subject, "t", source, 1) for source in "abc" for subject in ("in.x", "in.y")]
     for number, lane in enumerate(lanes):
         lane.answer(b"", number)
     assert [(lane.subject, lane.sources) for lane in joined(lanes)] == [

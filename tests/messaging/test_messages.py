@@ -16,9 +16,9 @@ from agentbus.messaging._frames import SingleFrames
 from agentbus.messaging._serialization import (
     MAX_FRAME_MESSAGES,
     PLAIN,
-    Asking,
     Frame,
     MessageId,
+    RequestOptions,
     as_error,
     clip,
     decode_frame,
@@ -52,7 +52,7 @@ def frames(draw: st.DrawFn) -> Frame:
     numbers = st.integers(0, 2**63)
     answers = column(st.integers(0, U64))
     deadlines = column(st.integers(0, U32))
-    asking = st.none() | st.builds(Asking, st.integers(0, U32), st.integers(0, U32))
+    asking = st.none() | st.builds(RequestOptions, st.integers(0, U32), st.integers(0, U32))
     return Frame(
         draw(text()),
         draw(text()),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from agentbus.messaging._call_registry import Calls
+from agentbus.messaging._call_registry import CallRegistry
 from agentbus.messaging._deadline_queue import DeadlineQueue
 from agentbus.messaging._no_responders import KEPT_S
 from tests.virtual_loop import run_virtually
@@ -14,7 +14,7 @@ def test_frames_are_forgotten_that_the_broker_has_not_reported_soon() -> None:
     reported: list[int] = []
 
     async def scenario() -> None:
-        calls = Calls(DeadlineQueue(asyncio.get_running_loop()))
+        calls = CallRegistry(DeadlineQueue(asyncio.get_running_loop()))
         for number in range(1, 1001):
             calls.unheard.watch(number, lambda number=number: reported.append(number))
             await asyncio.sleep(KEPT_S / 100)

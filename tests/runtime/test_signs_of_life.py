@@ -13,7 +13,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from agentbus import Agent, Context, DeadlineExceeded, Node, Refused, rpc
 from agentbus.membership import Membership, local
 from agentbus.messaging._accepted_requests import BEAT_S, FIRST_S, PendingRequests
-from agentbus.messaging._serialization import PLAIN, Asking, Frame, Signs, decode_frame, encode_frame, full_name
+from agentbus.messaging._serialization import PLAIN, Frame, RequestOptions, Signs, decode_frame, encode_frame, full_name
 from agentbus.testing import Simulation
 from tests.waiting import until
 from tests.wire import framed, wire
@@ -370,7 +370,7 @@ async def test_signs_speak_of_all_requests_of_a_node(url: str) -> None:
     async with Node(url, agents=[Worker()]) as node, wire(url) as bare:
         heard = bare.hear("default.in.user.1")
         payloads = [Int64Value(value=9).SerializeToString()] * 3
-        frame = Frame(full_name(Int64Value), "user", 1, 0, 5, 0, payloads, [0] * 3, [], [], asking=Asking())
+        frame = Frame(full_name(Int64Value), "user", 1, 0, 5, 0, payloads, [0] * 3, [], [], asking=RequestOptions())
         body = PLAIN + encode_frame(frame)
         bare.transport.send("default.to.worker.google-protobuf-Int64Value", body, "default.in.user.1_5_3")
         await until(lambda: heard)

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
-from agentbus.messaging._stream_reader import IN_TIME, PartsCall, Reading
+from agentbus.messaging._stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 from agentbus.transports._interface import LinkState
@@ -48,7 +48,7 @@ class Asker(Node):
         self._tell(state, why)
 
 
-class _Request(PartsCall):
+class _Request(StreamingCall):
     """Silence does not end it."""
 
     strict = False
@@ -81,7 +81,7 @@ async def parts_of(
     """
     port = node.port
 
-    def ask(reading: Reading) -> list[PartsCall]:
+    def ask(reading: ChunkQueue) -> list[StreamingCall]:
         route = port.route_to(request, reply, agent or None, 0, IN_TIME)
         call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
         port.ask(route, request, call, LONGEST_S, "")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed
-from ...messaging._budget_references import Payment, Payments
+from ...messaging._budget_references import Payment, PaymentFactory
 from ...messaging._bus import Bus
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
@@ -57,7 +57,7 @@ class Keeper:
             subject = keeper_of(self._bus.subjects.realm, self._bus.node)
             self._subscription = self._bus.listen(subject, self._hear, CHANGE)
             await self._bus.transport.flush()
-        self._bus.shared(Payments).sign(
+        self._bus.shared(PaymentFactory).sign(
             port.source, budget.name, lambda payment: self._signer.signed(payment, budget.terms)
         )
 

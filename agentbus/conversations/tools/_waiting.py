@@ -18,7 +18,7 @@ from typing import TypeAlias
 
 from ...agents._context import Context
 from ...messaging._notes import ON_WAIT, send_note
-from ...messaging._request_call import Call
+from ...messaging._request_call import RequestCall
 from ...messaging._serialization import Signs, clip
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
@@ -99,9 +99,9 @@ class _Requests:
 
     def __init__(self, listener: Listener) -> None:
         self._listener = listener
-        self._open: dict[Call, _RemoteWait] = {}
+        self._open: dict[RequestCall, _RemoteWait] = {}
 
-    def update(self, call: Call, approval: str, in_part: bool) -> None:
+    def update(self, call: RequestCall, approval: str, in_part: bool) -> None:
         """See `ON_WAIT`."""
         if approval and call not in self._open and not call.future.done():
             self._open[call] = _RemoteWait(self._listener)

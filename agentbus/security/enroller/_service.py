@@ -23,7 +23,7 @@ from ...agents._decorators import every, on_start, on_stop, rpc
 from ...agents._supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
 from ...messaging._durable_streams import DurableStreams, content_spec
-from ...messaging._stream_monitor import StreamWatch
+from ...messaging._stream_monitor import StreamMonitor
 from ...transports._interface import StreamLimits
 from .._credentials import read_secret
 from .._enrolment_signatures import Issuers
@@ -103,7 +103,7 @@ class Enroller(Agent):
         self._due: float | None = None
         self._newest = b""
         self._troubled = False
-        self._watch: StreamWatch | None = None
+        self._watch: StreamMonitor | None = None
         self._has_content = False
         self._told = False
 
@@ -112,7 +112,7 @@ class Enroller(Agent):
         """Creates the realm's streams, and watches how full the dead letters are, as no node's role may."""
         await self._ensure_streams(ctx)
         streams = DurableStreams(ctx.transport, Subjects(ctx.realm), self._limits())
-        self._watch = StreamWatch(ctx.transport, streams, ctx.log)
+        self._watch = StreamMonitor(ctx.transport, streams, ctx.log)
         self._watch.begin()
 
     @on_stop

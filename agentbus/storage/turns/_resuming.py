@@ -15,9 +15,9 @@ from google.protobuf.message import Message
 
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
 from ...messaging._port import Port
-from ...messaging._request_call import Call, Responder
+from ...messaging._request_call import RequestCall, Responder
 from ...messaging._serialization import Pace
-from ...messaging._stream_reader import Flow, PartsCall
+from ...messaging._stream_reader import ResponderStream, StreamingCall
 from ._codec import JoinTurn, TurnJoined
 from ._journal_reader import Parts
 from ._journal_store import TIMEOUT_S, Shelf
@@ -34,14 +34,14 @@ RETRY_S = 1.0
 """Seconds between two attempts while the broker or the agent cannot be reached."""
 
 
-async def read_on(call: Call, responder: Responder, lost: AgentBusError) -> None:
+async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) -> None:
     """Delivers the rest of the answer to a call. `lost` is the error that would have ended the call."""
     assert call.port is not None
     assert responder.turn is not None
     kind = responder.turn.type
     reader = _Reader(call.port, responder.source, responder.turn.id, lost)
     try:
-        if isinstance(call, PartsCall) and isinstance(responder, Flow):
+        if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
             call.end_resumed(responder, await reader.read(lambda payload: put((responder, kind, payload))))
             return
