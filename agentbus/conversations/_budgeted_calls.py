@@ -8,8 +8,7 @@ from dataclasses import dataclass
 
 from ..agents._context import Context
 from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
-from ._chat_values import Call, Heard, Offer, Progress, Provider, Said, Usage
-from ._sizes import AROUND, Scale, bytes_of, request_size
+from ._chat_values import AROUND, Call, Heard, Offer, Progress, Provider, Said, Scale, Usage, bytes_of, request_size
 from .budgets import Budget, Price, reserve
 from .models._dialect import LONGEST
 

@@ -12,13 +12,12 @@ from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFaile
 from ..storage.turns import step_in_pieces
 from ..storage.turns._context import TurnContext
 from ..storage.turns._journal_store import Shelf
-from ._chat_values import Call, Extra, Heard, Offer, Progress, Provider, Said, Usage
+from ._chat_values import Call, Extra, Heard, Offer, Progress, Provider, Said, Usage, bytes_of, head
 from ._remote_errors import KINDS, own_errors
-from ._repair import withholding
-from ._sizes import bytes_of, head
+from ._request_repair import withholding
 from .models._extras import without_reasoning
 from .sessions import Session
-from .sessions._history_repair import joined
+from .sessions._history_editing import joined
 from .tools import Toolbox
 
 AGAIN = ["again"]

@@ -2,34 +2,44 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, TypeVar, overload
+from typing import Any, ClassVar, Generic, TypeVar, overload
+
+from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
 from .._subjects import check_name
 from .._validation import shown
 from ..agents._context import Context
 from ..agents._decorators import on_start
 from ..errors import DefinitionError
+from ..messaging._serialization import clip
 from . import models
 from ._activity_records import Noted
 from ._budgeted_calls import OwnMoney, Paying
 from ._chat_values import DEFAULTS, Heard, Offer, Options, Provider, Said
 from ._codec import Attachment, Part
-from ._fitting import Window
-from ._output import ATTEMPTS, Output
+from ._context_window import Window
 from ._remote_errors import AnswerInvalid
 from ._tool_loop import Models, Turn
 from .budgets import Budget, Price
-from .models._declaration import OpenModel, OpenModels
+from .models._declaration import OpenModel, OpenModels, check_settings
 from .models._dialect import LONGEST
-from .models._settings import check_settings
 from .sessions import Session
 from .sharing import HostedModel, SharedModel
+from .tools._argument_schema import readable
 from .tools._toolbox import Given
 
 T = TypeVar("T")
+
+ATTEMPTS = 3
+"""Answers that a model may give before one must be valid."""
+_THOUGHTS = re.compile(r"\A\s*<think>.*?</think>", re.DOTALL)
+_FENCED = re.compile(r"```(?:json)?(.*?)```", re.DOTALL | re.IGNORECASE)
+
 
 OF_ASKER = ("longest", "settings", "context", "timeout_s")
 """The arguments of `models.Model` that may be given with ``to=``."""
@@ -246,3 +256,49 @@ def _check_shared(to: str, others: dict[str, Any]) -> None:
                 f"Model({written}, to={to!r}): the model's own node needs that: write it there,"
                 f" Node(agents={{{to!r}: Model({written})}}), and here Model(to={to!r})"
             )
+
+
+class Output(Generic[T]):
+    """The type of an answer.
+
+    Attributes:
+        schema: its JSON Schema, if that describes an object. Servers enforce no other schemas.
+        instructions: tell the model what to write. Many servers do not show the schema to the model.
+
+    Raises:
+        DefinitionError: JSON cannot describe the type.
+    """
+
+    def __init__(self, kind: type[T]) -> None:
+        try:
+            self._adapter = TypeAdapter[T](readable(kind))
+            schema: dict[str, Any] = self._adapter.json_schema()
+        except (PydanticUserError, TypeError, AttributeError, NameError, SyntaxError) as error:
+            raise DefinitionError(
+                f"output={shown(kind)} has no JSON Schema. Pass a pydantic model, a dataclass or a Message class"
+            ) from error
+        self.schema = schema if schema.get("type") == "object" else None
+        self.instructions = f"Answer with JSON only. It must match this JSON Schema:\n{json.dumps(schema)}"
+
+    def read(self, answer: str) -> T:
+        """The value in an answer. Raises `ValueError` with a message for the model."""
+        try:
+            return self._adapter.validate_json(_json_in(answer))
+        except ValidationError as error:
+            faults = (
+                f"{'.'.join(map(str, each['loc'])) or 'the answer'}: {each['msg']}" for each in error.errors()[:10]
+            )
+            raise ValueError(clip("; ".join(faults), 2000)) from None
+
+
+def _json_in(answer: str) -> str:
+    """The JSON without the thoughts, code fences and sentences that models put around it."""
+    text = _THOUGHTS.sub("", answer).strip()
+    fenced = _FENCED.search(text)
+    for candidate in (text, fenced[1] if fenced else "", text[text.find("{") : text.rfind("}") + 1]):
+        try:
+            json.loads(candidate)
+        except (ValueError, RecursionError):
+            continue
+        return candidate
+    return text

@@ -12,16 +12,14 @@ from weakref import ref
 
 from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
-from ._chat_values import Call, Extra, Heard, Provider, Said, Usage
+from ._chat_values import Call, Extra, Heard, Provider, Said, Usage, shared
 from ._codec import Attachment, Part
+from ._context_window import SUMMARIZE, Fitting, Window, summary
 from ._durable_steps import Memory, answered, called, goes_on, step_room
-from ._fitting import Fitting, Window
 from ._remote_errors import own_errors
-from ._repair import NO_ANSWER
-from ._sizes import shared
-from ._summaries import SUMMARIZE, summary
+from ._request_repair import NO_ANSWER
 from .sessions import Session, SessionFull
-from .sessions._history_repair import NO_RESULT
+from .sessions._history_editing import NO_RESULT
 from .tools import Toolbox, toolbox
 from .tools._approvals import lasting, together
 from .tools._toolbox import Given

@@ -21,9 +21,7 @@ from ._bundle_auction import Beliefs, BundleAgent, Claim, Tell
 from ._bundle_simulation import Rounds
 from ._codec import Value, decode, encode
 from ._commit_reveal import CommitReveal, commitment
-from ._double_auction import Cancel, Cancelled, DoubleAuction, Rests, Trade, Why
-from ._dutch_auction import DutchAuction
-from ._english_auction import EnglishAuction
+from ._double_auction import Cancel, Cancelled, DoubleAuction, Order, OrderBook, OrderSide, Rests, Trade, Why
 from ._model import (
     Accepted,
     Asking,
@@ -41,7 +39,7 @@ from ._model import (
     Tick,
     Ticks,
 )
-from ._order_book import Order, OrderBook, OrderSide
+from ._open_auctions import DutchAuction, EnglishAuction
 from ._reputation import Reputation, ReputationConfig, expected_gain
 from ._sealed_auction import SealedAuction, first_price, second_price, vickrey
 from .escrow import EscrowClient, EscrowConfig, EscrowLedger, audit

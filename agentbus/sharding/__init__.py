@@ -11,9 +11,8 @@ other workers check.
 
 from __future__ import annotations
 
-from ._config import ShardConfig, local
 from ._job_streams import Journal
-from ._model import Attest, Claim, Finding, Progress, Segment, ShardJob
+from ._model import Attest, Claim, Finding, Progress, Segment, ShardConfig, ShardJob, local
 from ._result_log import ShardLog, fold
 from ._results import Outcome, ShardOutcome, collect
 from ._service import Accuse, ShardWorker

@@ -22,8 +22,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from ..peers import PeerId
-from ._config import ShardConfig
-from ._model import ShardJob
+from ._model import ShardConfig, ShardJob
 
 MAX_FLAPS = 5
 """Departures that double the time to settle: 2 ** 5 = 32 times."""

@@ -17,15 +17,12 @@ from ..storage import Bucket
 from ..storage.leases import Holder, Leases
 from ..transports._interface import Consumption
 from ._codec import to_report
-from ._config import ShardConfig
 from ._job_streams import Journal
 from ._machine import Candidate, Drop, Look, Ownership, Take
-from ._model import Attest, Entry, Finding, Progress, Report, ShardJob
-from ._processor import Fenced, Holding
+from ._model import Attest, Entry, Finding, Progress, Report, ShardConfig, ShardJob
+from ._processor import Fenced, Holding, Work
 from ._result_log import ShardLog
-from ._spot_check_selection import Key
-from ._spot_checker import Accusation, Inspector
-from ._work_protocol import Work
+from ._spot_checker import Accusation, Inspector, Key
 from ._worker_view import Fleet
 
 S = TypeVar("S")

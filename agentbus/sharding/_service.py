@@ -20,8 +20,7 @@ from ..errors import AgentBusError, ConfigurationError
 from ..faults import LYING, Fault, PeerEvent
 from ..peers import PeerId, StandingView
 from ._codec import ShardReport, ShardStatus, ShardStatusRequest, from_report, to_status
-from ._config import ShardConfig
-from ._model import Finding, Progress, ShardJob, parse_evidence
+from ._model import Finding, Progress, ShardConfig, ShardJob, parse_evidence
 from ._scheduler import Desk
 
 TICK_S = 0.05

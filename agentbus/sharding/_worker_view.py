@@ -6,9 +6,8 @@ from collections.abc import Callable
 
 from ..peers import PeerId, PeerView, Standing, StandingView
 from ..storage.leases import Holder
-from ._config import ShardConfig
 from ._machine import Candidate
-from ._model import Report
+from ._model import Report, ShardConfig
 
 FORGET_S = 60.0
 """Seconds after which a worker that is neither alive nor heard of is forgotten."""

@@ -9,8 +9,7 @@
 from __future__ import annotations
 
 from ._bucket import Bucket
-from ._model import Delete, Entry, Put
-from ._store_protocol import Store
+from ._model import Delete, Entry, Put, Store
 from ._watch import Watch
 from .checkpoints import Checkpoint, Checkpointed, CheckpointedAgent, Checkpoints
 

@@ -22,8 +22,8 @@ from typing import Any
 
 from agentbus import Agent, Context, Node, on_start
 from agentbus.market import EscrowClient, EscrowConfig, EscrowLedger, audit
-from agentbus.market.escrow._bucket_layout import fetch, open_ledger
 from agentbus.market.escrow._model import HEAD, Head
+from agentbus.market.escrow._writer import fetch, open_ledger
 from agentbus.membership import Membership, local
 
 from ..broker import nats_server

@@ -17,8 +17,7 @@ import pytest
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations._tool_loop import SUMMARIZE
-from agentbus.conversations.models._scripted_server import Chunk, Fault, ScriptedServer
-from agentbus.conversations.models._validation import refusal
+from agentbus.conversations.models._scripted_server import Chunk, Fault, ScriptedServer, refusal
 from agentbus.conversations.sessions import read_session
 from agentbus.errors import (
     AgentBusError,

@@ -11,7 +11,7 @@ from agentbus.peers import PeerId
 from agentbus.sharding import Finding, ShardConfig, ShardJob
 from agentbus.sharding._machine import Candidate, Drop, Look, Ownership, Take, ranking
 from agentbus.sharding._model import parse_evidence
-from agentbus.sharding._spot_check_selection import Checks
+from agentbus.sharding._spot_checker import Checks
 
 JOB = ShardJob(name="job", shards=60)
 CONFIG = ShardConfig()

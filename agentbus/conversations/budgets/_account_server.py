@@ -7,24 +7,80 @@ and ask the owner's node to store it. It stores what `machine.allowed` allows, i
 from __future__ import annotations
 
 import asyncio
+import json
 from dataclasses import dataclass
+from hmac import compare_digest
+from itertools import count
 from typing import TYPE_CHECKING
 
-from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed
+from ...content._attestation import attester_of
+from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed, Unauthorized
 from ...messaging._budget_references import Payment, PaymentFactory
 from ...messaging._bus import Bus
 from ...messaging._inbound_message import Inbound
 from ...messaging._port import Port
 from ...transports._interface import Subscription
 from ._codec import CHANGE, AccountChanged, decode, decode_change, encode
-from ._keys import place_of
 from ._machine import allowed, grows
-from ._model import Account, Budget, Change, Terms
-from ._payment_signatures import Signer
+from ._model import SESSION_S, TURN_S, Account, Budget, Change, Terms, place_of
 from ._remote_accounts import ANSWER_S, keeper_of
 
 if TYPE_CHECKING:
     from ...storage import Bucket
+
+
+DOMAIN = b"agentbus payment v1\0"
+HOUR_S = 3600
+
+
+class Signer:
+    """One node's. Where frames are not signed, nothing is.
+
+    Args:
+        bus: the node's.
+    """
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._numbers = count(1)
+
+    def signed(self, payment: Payment, terms: Terms) -> Payment:
+        """The payment with its signature."""
+        turn = ""
+        if terms.per == "turn":  # the first message of a chain has no id yet
+            turn = payment.turn or f"{payment.owner}:{self._bus.epoch}:budget-{next(self._numbers)}"
+        since_s = int(self._now_s()) // HOUR_S * HOUR_S
+        payment = payment._replace(turn=turn, keeper=self._bus.node, since_s=since_s)
+        return payment._replace(signature=self._signature(payment))
+
+    def check(self, payment: Payment, terms: Terms) -> None:
+        """Raises `Unauthorized` if this node has not signed the payment."""
+        same = bool(payment.turn) is (terms.per == "turn")
+        if not same or not compare_digest(self._signature(payment), payment.signature):
+            raise Unauthorized(
+                f"budget {payment.name!r} of {payment.owner!r}: it does not pay for this, as node {self._bus.node!r}"
+                " has not signed that with its present key"
+            )
+
+    def check_time(self, payment: Payment, terms: Terms) -> None:
+        """Raises `Unauthorized` if the payment is too old for more calls. What was spent may be settled later."""
+        lasts_s = TURN_S if terms.per == "turn" else SESSION_S
+        if self._now_s() >= payment.since_s + HOUR_S + lasts_s:
+            raise Unauthorized(
+                f"budget {payment.name!r} of {payment.owner!r}: it was set {lasts_s / 86400:.0f} days ago or before,"
+                " and does not pay for this any more"
+            )
+
+    def _signature(self, payment: Payment) -> bytes:
+        """Ed25519 gives the same signature each time, so that making it again checks it."""
+        attester = attester_of(self._bus.guard)
+        if attester is None:
+            return b""
+        return attester.sign(DOMAIN + json.dumps([self._bus.subjects.realm, *payment[:-1]]).encode())
+
+    def _now_s(self) -> float:
+        return self._bus.clock_us() / 1e6
+
 
 MOST = 1024
 """Changes that are made at once. Each process asks for one at a time of each account."""

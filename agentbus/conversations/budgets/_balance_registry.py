@@ -16,9 +16,8 @@ from ...transports._interface import Transport
 from ...transports._stream_specs import default
 from ._account_server import Keeper
 from ._codec import decode_terms
-from ._keys import Place, place_of, terms_key
 from ._local_balance import Accounts, Till
-from ._model import Budget, Terms
+from ._model import Budget, Place, Terms, place_of, terms_key
 from ._remote_accounts import KeptAccounts
 
 BUCKET = "checkpoints"

@@ -11,8 +11,7 @@ from ...errors import AgentBusError, Conflict
 from ...messaging._serialization import Pace
 from ._balance_registry import open_bucket
 from ._codec import decode, encode
-from ._keys import PLACE, SESSION_S, TURN_S
-from ._model import Account, Hold
+from ._model import PLACE, SESSION_S, TURN_S, Account, Hold
 
 LOOKS = 3
 """A process has ended if nobody listens for it so many times in a row."""

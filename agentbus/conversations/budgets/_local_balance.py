@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from ...agents._context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
 from ...storage.leases import Holder
-from ..sessions._liveness import Judge
+from ...storage.leases._liveness import HolderLiveness
+from ..sessions._turn_lease import holder_liveness
 from ._codec import BudgetWarning, decode, encode
-from ._keys import Place
 from ._machine import Settlement, Share
-from ._model import Account, Hold, Terms, amount
+from ._model import Account, Hold, Place, Terms, amount
 from ._remote_accounts import Accounts
 
 SETTLE_S = 1.0
@@ -59,7 +59,7 @@ class Till:
         self._ended = ended
         self._share = Share(Hold(name, ctx.node, ctx.epoch))
         self._waiting: list[_Waiting] = []
-        self._judges: dict[str, Judge] = {}
+        self._judges: dict[str, HolderLiveness] = {}
         self._others: tuple[Hold, ...] = ()  # who held something at the last look
         self._failure: AgentBusError | None = None  # of the last look
         self._looks = 0
@@ -203,7 +203,7 @@ class Till:
         return settlement
 
     def _is_over(self, hold: Hold) -> bool:
-        judge = self._judges.setdefault(hold.id, Judge(self.ctx))
+        judge = self._judges.setdefault(hold.id, holder_liveness(self.ctx))
         return judge(Holder(name=hold.node, epoch=hold.epoch, node=hold.node))
 
     async def _warn(self, account: Account) -> None:

@@ -11,9 +11,8 @@ from .._chat_values import Usage
 from ._account_server import Keeper
 from ._balance_registry import Tills
 from ._codec import encode_terms
-from ._keys import terms_key
 from ._local_balance import Till
-from ._model import Budget, Price, cost
+from ._model import Budget, Price, cost, terms_key
 
 WAIT_S = 60.0
 """Seconds that a call waits for what others have reserved, where no requester sets a deadline."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from math import isfinite
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from ..._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
@@ -17,8 +19,18 @@ from ._function_model import Calling, Function, check, name_of
 from ._openai_client import TIMEOUT_S, OpenAIModel, check_url
 from ._recording import Answering, Recorder
 from ._replay import Replay
-from ._settings import check_client, check_settings, check_timeout, check_tokens
-from ._surrogate_pairs import Characters
+
+RESERVED = {
+    "model": 'Give the name as the first argument: Model("gpt-x")',
+    "messages": "Pass text= and instructions= to talk() or ask(); the session holds the other messages",
+    "tools": "Pass tools=[...] to talk() or ask()",
+    "stream": "Use talk() for a streamed answer, and ask() for a whole one",
+    "n": "Call ask() once for each answer",
+    "max_tokens": "Write Model(..., longest=...)",
+    "max_completion_tokens": "Write Model(..., longest=...)",
+}
+"""The fields that would defeat budgets, each with what to write instead."""
+MOST_TOKENS = 2**32 - 1
 
 
 class Model:
@@ -199,3 +211,70 @@ class OpenModels:
         """Closes them. To be awaited when the node stops."""
         self._closed = True
         await asyncio.gather(*(model.aclose() for model in self._open.values()))
+
+
+def check_settings(settings: object) -> dict[str, Any]:
+    """A copy of the settings. Raises `DefinitionError` if they are not JSON, or contain a reserved field."""
+    if settings is None:
+        return {}
+    if not isinstance(settings, Mapping):
+        raise DefinitionError(f'settings={shown(settings)} is not a dictionary. Write settings={{"temperature": 0}}')
+    try:
+        copy: dict[str, Any] = json.loads(json.dumps(dict(cast("Mapping[str, Any]", settings)), allow_nan=False))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise DefinitionError(
+            f"settings cannot be sent as JSON: {error}. Use strings, numbers, lists and dictionaries"
+        ) from None
+    for name, remedy in RESERVED.items():
+        if name in copy:
+            raise DefinitionError(f"settings cannot contain {name!r}, because budgets depend on it. {remedy}")
+    return copy
+
+
+def check_tokens(name: str, tokens: object, least: int = 0) -> int:
+    """The argument `name`. Raises `DefinitionError` unless it is a number of tokens."""
+    if isinstance(tokens, bool) or not isinstance(tokens, int) or not least <= tokens <= MOST_TOKENS:
+        raise DefinitionError(f"Model: {name}={shown(tokens)}: write a number of tokens")
+    return tokens
+
+
+def check_timeout(timeout_s: object) -> float:
+    """The timeout, or 0 for None. Raises `DefinitionError` unless it is a positive number."""
+    if timeout_s is None:
+        return 0.0
+    if (
+        isinstance(timeout_s, bool)
+        or not isinstance(timeout_s, int | float)
+        or not isfinite(timeout_s)
+        or timeout_s <= 0
+    ):
+        raise DefinitionError(f"Model: timeout_s={shown(timeout_s)}: write a number of seconds above 0")
+    return float(timeout_s)
+
+
+def check_client(client: object, *, alone: bool) -> None:
+    """Raises `DefinitionError` unless it is an asynchronous client of OpenAI, and nothing else names a server."""
+    if not any(kind.__name__ == "AsyncOpenAI" for kind in type(client).__mro__):
+        raise DefinitionError(
+            f"Model: client= is a {type(client).__name__}. Pass an AsyncOpenAI or an AsyncAzureOpenAI client"
+        )
+    if not alone:
+        raise DefinitionError("Model: client= has its own URL and key. Give a model's name, without url= and key=")
+
+
+class Characters:
+    """Joins the halves of characters beyond U+FFFF that come in two pieces."""
+
+    def __init__(self) -> None:
+        self._half = ""
+
+    def take(self, text: str) -> str:
+        """The text with the half that came before it, and without one at its end. A half alone becomes ``\\ufffd``."""
+        text, self._half = self._half + text, ""
+        if text and "\ud800" <= text[-1] <= "\udbff":
+            text, self._half = text[:-1], text[-1]
+        return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+
+    def end(self) -> str:
+        """What is left at the end of the answer."""
+        return "\ufffd" if self._half else ""

@@ -9,23 +9,37 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import parse_qsl, urlsplit
 
 from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
 from .._chat_values import DEFAULTS, Heard, Offer, Options, Progress, Said
-from ._dialect import Dialect, Negotiation
-from ._errors import details, is_permanent, with_cause
-from ._events import EventLimit
+from ._chat_format import Form, is_shallow
+from ._dialect import Dialect, Negotiation, Request
 from ._overflow import overflow_of
-from ._request import Request
 from ._stream_assembly import Assembly
 
 if TYPE_CHECKING:
     from openai import APIStatusError, AsyncOpenAI, AsyncStream
     from openai.types.chat import ChatCompletionChunk
+
+if TYPE_CHECKING:
+    from openai import APIError
+
+
+LARGEST_EVENT = 8 << 20
+"""Bytes that a server may send without completing a chunk of its answer."""
+
+
+MAX_ERROR_CHARACTERS = 2000
+"""Characters of an error's body that are shown."""
+
+_UNSUPPORTED = re.compile(r"not support|unsupported|requires --jinja", re.IGNORECASE)
+
 
 OPENAI = "https://api.openai.com/v1"
 RETRIES = 3
@@ -222,3 +236,65 @@ async def _check_kind(stream: AsyncStream[Any]) -> None:
         shown = " ".join(text[:SHOWN].split())
         url = str(stream.response.url).partition("?")[0]
         raise AnswerBroken(f"{url} answered with {kind} in place of a stream of events: {shown}")
+
+
+def details(error: APIError) -> str:
+    """The server's message, and the fields of its error that the client leaves out: they may identify an overflow."""
+    text, body = with_cause(error), error.body
+    if is_shallow(body) and (message := _message(body)[:MAX_ERROR_CHARACTERS]) not in text:
+        text = f"{text} - {message}"
+    fields = cast("Form", body) if isinstance(body, dict) else {}
+    names = ("code", "n_ctx", "n_prompt_tokens")
+    more = [f"{name}: {fields[name]}" for name in names if fields.get(name) and f"'{name}'" not in text]
+    return f"{text} ({', '.join(more)})" if more else text
+
+
+def with_cause(error: Exception) -> str:
+    """What a client's error says, and what caused it."""
+    cause = error.__cause__
+    return f"{error} ({type(cause).__name__}: {cause})" if cause is not None else str(error)
+
+
+def is_permanent(message: str) -> bool:
+    """Whether an error with the status 500 is caused by the request, so that repeating the request cannot help."""
+    return overflow_of(message) is not None or _UNSUPPORTED.search(message) is not None
+
+
+def _message(body: Any) -> str:
+    """The messages in an error's body, without the parts of the request that a validation error quotes."""
+    if isinstance(body, list):
+        return "; ".join(filter(None, map(_message, cast("list[Any]", body))))
+    if not isinstance(body, dict):
+        return " ".join(body.split()) if isinstance(body, str) else ""
+    fields = cast("Form", body)
+    if isinstance(place := fields.get("loc"), list):
+        return f"{'.'.join(map(str, cast('list[Any]', place)))}: {_message(fields.get('msg'))}"
+    messages = (_message(fields.get(name)) for name in ("metadata", "raw", "error", "detail", "message"))
+    return next(filter(None, messages), "")
+
+
+class EventLimit:
+    """Counts the bytes that the client reads from a response. The client has no option for such a limit.
+
+    Args:
+        response: of the client's HTTP library. Nothing has been read from it yet.
+    """
+
+    def __init__(self, response: Any) -> None:
+        self._pending = 0
+        self._read = response.aiter_bytes
+        response.aiter_bytes = self._counted
+
+    def reset(self) -> None:
+        """Call it for each complete chunk."""
+        self._pending = 0
+
+    async def _counted(self, chunk_size: int | None = None) -> AsyncGenerator[bytes, None]:
+        async with aclosing(self._read(chunk_size)) as pieces:
+            async for piece in pieces:
+                self._pending += len(piece)
+                if self._pending > LARGEST_EVENT:
+                    raise AnswerCutOff(
+                        f"one chunk of the model's answer did not end within {LARGEST_EVENT >> 20} MiB, and was cut off"
+                    )
+                yield piece

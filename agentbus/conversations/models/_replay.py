@@ -18,7 +18,7 @@ from ... import errors
 from ..._validation import shown
 from ...errors import ConfigurationError, ModelFailed, NotRecorded
 from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
-from .._repair import repaired
+from .._request_repair import repaired
 from ._chat_format import Form, call_of, messages_of
 from ._recording import question_of
 

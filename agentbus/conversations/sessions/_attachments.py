@@ -26,7 +26,7 @@ from ...content._settings import content_folder
 from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus
-from ...storage._store_protocol import Store
+from ...storage._model import Store
 from ...storage.turns._context import TurnContext
 from .._chat_values import Image, Said
 from .._codec import Attachment

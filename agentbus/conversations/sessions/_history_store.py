@@ -15,7 +15,7 @@ from math import ceil, inf
 
 from ...errors import CheckpointInvalid, Conflict, StorageFull
 from ...storage import Delete, Put
-from ...storage._store_protocol import Store
+from ...storage._model import Store
 from ._codec import decode_head, encode_head
 from ._model import Head, SessionLost
 

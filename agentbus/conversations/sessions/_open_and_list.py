@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
+from hashlib import sha256
 from typing import get_args
+from unicodedata import normalize
 
+from ..._subjects import check_text
 from ...agents._context import Context
-from ...errors import CheckpointInvalid, ConfigurationError, Conflict, Unauthorized
+from ...errors import CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
 from ...messaging._bus import Bus
 from ...storage import Bucket, Delete
 from ...transports._interface import Transport
@@ -16,10 +19,15 @@ from .._chat_values import Said
 from ._attachments import remove_everywhere, watch_removals
 from ._codec import decode, decode_head
 from ._history_store import FORGOTTEN_S, Archive, read_rest, removed
-from ._keys import PLACE, check_session, key_of
 from ._model import Overflow, SessionInfo
 from ._session import Session
 from ._turn_lease import turn
+
+LONGEST = 200
+"""Characters of a session's name."""
+PLACE = "sessions"
+"""The token between the agent's name and the session's id."""
+
 
 BUCKET = "checkpoints"
 """The bucket, in which agents may write the keys below their own name."""
@@ -163,3 +171,25 @@ async def _opened(ctx: Context) -> Bucket:
 
 async def _bucket(transport: Transport, realm: str) -> Bucket:
     return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S)
+
+
+def check_session(name: str) -> str:
+    """The name with its accents in one form (NFC): systems write the same letter differently.
+
+    Raises:
+        SubjectError: it is empty, has more than `LONGEST` characters, or half a character.
+    """
+    check_text(name, "session")
+    name = normalize("NFC", name)
+    if not 1 <= len(name) <= LONGEST:
+        raise SubjectError(f"session {name[:40]!r} has {len(name)} characters: a session's name has 1 to {LONGEST}")
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        raise SubjectError(f"session {name!r} is not valid Unicode: it has half a character") from None
+    return name
+
+
+def key_of(agent: str, name: str) -> str:
+    """The key of an agent's session, by its name as `check_session` returns it. Different names have different keys."""
+    return f"{agent}.{PLACE}.{sha256(name.encode()).hexdigest()[:40]}"

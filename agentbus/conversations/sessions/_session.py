@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from operator import is_
-from typing import TypeAlias
+from typing import Any, TypeAlias
+from weakref import ref
 
 from ...agents._context import Context
 from ...errors import AgentBusError
@@ -15,11 +16,41 @@ from ...storage.turns._context import TurnContext
 from .._chat_values import Said
 from ._attachments import Attachments
 from ._codec import decode, encode
-from ._history_repair import closing, joined
+from ._history_editing import closing, joined, oldest
 from ._history_store import Archive
 from ._model import Overflow, SessionFull
-from ._open_turns import OpenTurns
-from ._truncation import oldest
+
+WAIT_S = 10.0
+
+
+class OpenTurns:
+    """The turns of one session that have begun and not ended."""
+
+    def __init__(self) -> None:
+        self._open: dict[ref[AsyncGenerator[Any, None]], asyncio.Event] = {}
+
+    async def begin(self, turn: ref[AsyncGenerator[Any, None]]) -> None:
+        """Notes a turn, after those that nobody refers to any more have ended."""
+        await self._abandoned()
+        self._open[turn] = asyncio.Event()
+
+    def end(self, turn: ref[AsyncGenerator[Any, None]]) -> None:
+        """The turn has stored all that it will store."""
+        self._open.pop(turn).set()
+
+    async def close(self) -> None:
+        """Ends all turns that no task is reading."""
+        for turn in [each() for each in self._open]:
+            if turn is not None and not getattr(turn, "ag_running", False):
+                await turn.aclose()
+        await self._abandoned()
+
+    async def _abandoned(self) -> None:
+        for ended in [ended for turn, ended in self._open.items() if turn() is None]:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_S):
+                    await ended.wait()
+
 
 Summarize: TypeAlias = Callable[[Sequence[Said]], Awaitable[str]]
 """Writes a summary of messages."""

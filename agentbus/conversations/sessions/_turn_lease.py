@@ -9,8 +9,8 @@ from ...agents._context import Context
 from ...errors import DeadlineExceeded
 from ...storage import Bucket, Entry
 from ...storage.leases import Holder, LeaseConfig, Leases
+from ...storage.leases._liveness import HolderLiveness
 from ._history_store import FORGOTTEN_S
-from ._liveness import Judge
 
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)
 WAIT_S = 300.0
@@ -32,7 +32,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
     me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x}", epoch=ctx.epoch, node=ctx.node)
     left_s = ctx.deadline_s
     patience_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
-    async with Leases(_Store(bucket), me, config=CONFIG, judge=Judge(ctx)) as leases:
+    async with Leases(_Store(bucket), me, config=CONFIG, judge=holder_liveness(ctx)) as leases:
         try:
             await leases.acquire(key, timeout_s=patience_s)
         except DeadlineExceeded:
@@ -67,3 +67,8 @@ class _Store:
 
     async def delete(self, key: str, *, revision: int | None = None) -> int:
         return await self._bucket.update(key, b"", revision or 0, ttl_s=FORGOTTEN_S)
+
+
+def holder_liveness(ctx: Context) -> HolderLiveness:
+    """Return a liveness check for the node of another turn. It allows that node 12 polls to reconnect."""
+    return HolderLiveness(ctx._port(), ctx.peers, looks=12)  # pyright: ignore[reportPrivateUsage]

@@ -11,7 +11,7 @@ from ...agents._context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
 from ...storage.turns import TurnInterrupted, sub_turn
 from .._chat_values import DEFAULTS, Heard, Offer, Options, Said
-from .._fitting import Window
+from .._context_window import Window
 from .._remote_errors import own_errors
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
 

@@ -12,7 +12,7 @@ from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, M
 from ...wire.v1.sessions_pb2 import SessionHistory
 from ...wire.v1.tools_pb2 import OfferedTool
 from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
-from ..models._settings import check_settings
+from ..models._declaration import check_settings
 from ..sessions import _codec as histories
 
 __all__ = [

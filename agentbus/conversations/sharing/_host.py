@@ -15,10 +15,9 @@ from ...agents._context import Context
 from ...agents._decorators import rpc
 from ...agents._middleware import Handler
 from ...errors import ModelRefused, Unauthorized
-from .._chat_values import DEFAULTS, Extra, Offer, Options, Progress, Provider, Said
+from .._chat_values import DEFAULTS, Extra, Offer, Options, Progress, Provider, Said, Scale, request_size
+from .._context_window import CERTAINLY, Window
 from .._durable_steps import answered
-from .._fitting import CERTAINLY, Window
-from .._sizes import Scale, request_size
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode_options, decode_question, encode
 
 AT_ONCE = 256

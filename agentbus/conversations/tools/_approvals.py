@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping
 from contextlib import ExitStack
 from contextvars import ContextVar, copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,7 +16,7 @@ from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ...messaging._serialization import full_name
 from ...storage.turns._context import TurnContext
 from ._codec import ToolApproval
-from ._results import whole_text_of
+from ._results import whole_text_of, worded
 from ._waiting import report_to, waiting
 
 MAX_BYTES = 256 * 1024
@@ -160,3 +160,19 @@ async def _ask(desk: ApprovalDesk, question: Question, asked: Callable[[], objec
         withdraw()
     if error is not None:
         raise error
+
+
+def discreet(approval: Approval) -> Approval:
+    """The same approval. If its `when` fails, the error has no text: it is logged."""
+    when = approval.when
+    return approval if when is None else replace(approval, when=_quiet(when))
+
+
+def _quiet(when: Callable[[Any], object]) -> Callable[[Any], object]:
+    def ask(call: Any) -> object:
+        try:
+            return when(call)
+        except Exception as error:
+            raise RuntimeError(worded(error, secret=True)) from None
+
+    return ask

@@ -16,10 +16,9 @@ from ...messaging._serialization import clip
 from ...runtime._behavior_worker import let_go
 from ...runtime._executor import Workplace
 from .._chat_values import Offer
-from ._approvals import wait_for
+from ._approvals import discreet, wait_for
 from ._argument_schema import WrongArguments
-from ._redaction import discreet, has_secrets, placed, worded
-from ._results import Failed, text_of
+from ._results import Failed, has_secrets, placed, text_of, worded
 from ._tool_spec import Marked, described, marked
 from ._waiting import Clock
 

@@ -13,9 +13,8 @@ from .._activity_records import act
 from .._chat_values import Call, Offer
 from ._approvals import desk_for
 from ._function_tool import FunctionTool, Tool, as_tool
-from ._redaction import SECRET, has_secrets
 from ._remote_tools import Wanted, find
-from ._results import Failed
+from ._results import SECRET, Failed, has_secrets
 
 Given: TypeAlias = Tool | Wanted | Callable[..., Any]
 """What a program gives a model as a tool."""

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from ._audit import Audit, Auditor, audit
 from ._client import EscrowClient
-from ._config import EscrowConfig
 from ._machine import LedgerMachine
 from ._model import (
     Account,
     Command,
     Dispute,
     Entry,
+    EscrowConfig,
     Held,
     Hold,
     HoldState,

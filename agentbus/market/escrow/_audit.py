@@ -11,11 +11,23 @@ from dataclasses import dataclass
 
 from ...errors import StorageFailed
 from ...transports._interface import Transport
-from ._bucket_layout import open_ledger
 from ._codec import read_record
-from ._config import EscrowConfig
-from ._model import HEAD, LEASE, Account, Damaged, Head, Held, Receipt, Record, account_key, hold_account, malformed
+from ._model import (
+    HEAD,
+    LEASE,
+    Account,
+    Damaged,
+    EscrowConfig,
+    Head,
+    Held,
+    Receipt,
+    Record,
+    account_key,
+    hold_account,
+    malformed,
+)
 from ._transaction_rules import Posting, post
+from ._writer import open_ledger
 
 QUIET_S = 1.0
 """Seconds after which an auditor that is told nothing asks whether there is more."""

@@ -24,12 +24,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from .._model import Reason, Refusal, Tick
-from ._config import RECORDS, ROOM, EscrowConfig
 from ._model import (
     HEAD,
+    RECORDS,
+    ROOM,
     Account,
     Command,
     Damaged,
+    EscrowConfig,
     Head,
     Hold,
     Receipt,

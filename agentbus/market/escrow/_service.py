@@ -33,7 +33,6 @@ from ...errors import (
 from ...peers import PeerId
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, Leases
-from ._bucket_layout import fetch, open_ledger
 from ._codec import (
     EscrowAgain,
     EscrowAnswer,
@@ -47,10 +46,9 @@ from ._codec import (
     to_reply,
     write_record,
 )
-from ._config import ROOM, EscrowConfig
 from ._machine import LedgerMachine
-from ._model import HEAD, LEASE, Account, Head, account_key, hold_key, is_name, transaction_key
-from ._writer import Writer
+from ._model import HEAD, LEASE, ROOM, Account, EscrowConfig, Head, account_key, hold_key, is_name, transaction_key
+from ._writer import Writer, fetch, open_ledger
 
 WATCH_S = 0.2
 """Seconds between two questions to the writer."""

@@ -13,10 +13,9 @@ from structlog.typing import FilteringBoundLogger
 
 from ...errors import AgentBusError, Busy, Closed, Conflict, StorageFailed, StorageFull
 from ...storage import Bucket, Put
+from ...transports._interface import Transport
 from .._model import Refusal, Tick
-from ._bucket_layout import fetch
-from ._codec import write_record
-from ._config import ROOM
+from ._codec import read_record, write_record
 from ._machine import (
     Answer,
     Commit,
@@ -33,7 +32,28 @@ from ._machine import (
     Submit,
     Unanswered,
 )
-from ._model import Command, Receipt, Record
+from ._model import ROOM, Command, EscrowConfig, Receipt, Record
+
+
+async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: EscrowConfig) -> Bucket:
+    """The bucket, made if it is not there. Raises `StorageFailed`, `NotConnected`."""
+    return await Bucket.open(
+        transport,
+        f"escrow-{ledger}",
+        realm=realm,
+        replicas=config.replicas,
+        max_bytes=config.max_bytes,
+        timeout_s=config.commit_s,
+    )
+
+
+async def fetch(bucket: Bucket, key: str) -> tuple[int, Record | None]:
+    """The revision of a key's last write, 0 for none, and the record that it left. Raises `StorageFailed`."""
+    entry = await bucket.get(key)
+    if entry is None:
+        return await bucket.revision(key), None  # perhaps of a deletion: the next write must expect it
+    return entry.revision, read_record(key, entry.value)
+
 
 READS = 64
 """Records that are read at once."""

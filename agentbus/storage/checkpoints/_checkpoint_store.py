@@ -15,8 +15,7 @@ from dataclasses import dataclass
 from ..._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed
 from ...transports._interface import MAX_BATCH
-from .._model import Delete, Put
-from .._store_protocol import Store
+from .._model import Delete, Put, Store
 from ._codec import Head, joined, read_head, split
 
 Upgrade = Callable[[bytes, int], bytes | None]

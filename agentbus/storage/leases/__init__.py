@@ -7,9 +7,8 @@
 
 from __future__ import annotations
 
-from ._config import LeaseConfig
 from ._machine import LeaseMachine
-from ._model import Holder, LeaseRecord
+from ._model import Holder, LeaseConfig, LeaseRecord
 from ._service import Judge, Lease, Leases, LeaseStore
 
 __all__ = ["Holder", "Judge", "Lease", "LeaseConfig", "LeaseMachine", "LeaseRecord", "LeaseStore", "Leases"]

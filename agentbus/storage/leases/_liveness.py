@@ -11,7 +11,7 @@ from ...peers import PeerView
 from ._model import Holder
 
 
-class NodeJudge:
+class HolderLiveness:
     """Watches the holder of one lease, for ``Leases(judge=...)``; it is called at each look. A wrong verdict costs a
     change of the holder, and no more: the former one's token is refused.
 

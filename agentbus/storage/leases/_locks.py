@@ -23,8 +23,7 @@ from uuid import UUID
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...transports._stream_specs import default
 from .._bucket import Bucket
-from ._config import LeaseConfig
-from ._model import Holder
+from ._model import Holder, LeaseConfig
 from ._service import Lease, Leases
 
 if TYPE_CHECKING:

@@ -19,7 +19,6 @@ Kubernetes' leader election.
 
 from __future__ import annotations
 
-from ._config import LeaseConfig
 from ._model import (
     Acquired,
     Done,
@@ -28,6 +27,7 @@ from ._model import (
     Event,
     Found,
     Holder,
+    LeaseConfig,
     LeaseRecord,
     Leave,
     Lost,

@@ -14,7 +14,6 @@ from typing import Protocol, Self
 from ..._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
 from ._codec import decode, encode
-from ._config import LeaseConfig
 from ._machine import LeaseMachine
 from ._model import (
     Acquired,
@@ -24,6 +23,7 @@ from ._model import (
     Event,
     Found,
     Holder,
+    LeaseConfig,
     LeaseRecord,
     Leave,
     Lost,

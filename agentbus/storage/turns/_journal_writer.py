@@ -13,8 +13,7 @@ from contextlib import suppress
 from hashlib import sha256
 
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, PayloadTooLarge, StorageFailed, StorageFull
-from .._model import Delete
-from .._store_protocol import Store
+from .._model import Delete, Store
 from ._codec import HEAD, decode, encode
 from ._machine import Course, Ended, Entry, Taken
 from ._model import TurnLost, cancelled, missing

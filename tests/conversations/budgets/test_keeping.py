@@ -13,8 +13,8 @@ from agentbus import Agent, Context, Node, on_start, rpc
 from agentbus._subjects import Subjects
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.budgets import Budget, declare, list_budgets
+from agentbus.conversations.budgets._account_server import Signer
 from agentbus.conversations.budgets._model import Terms
-from agentbus.conversations.budgets._payment_signatures import Signer
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.messaging._budget_references import Payment
 from agentbus.messaging._serialization import Cause

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models._surrogate_pairs import Characters
+from agentbus.conversations.models._declaration import Characters
 
 
 @pytest.mark.parametrize(

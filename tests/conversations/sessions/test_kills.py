@@ -10,7 +10,7 @@ import pytest
 from agentbus import Agent, Context, every
 from agentbus.conversations._chat_values import Call, Said
 from agentbus.conversations.sessions import SessionLost, session
-from agentbus.conversations.sessions._history_repair import joined
+from agentbus.conversations.sessions._history_editing import joined
 from agentbus.errors import AgentBusError
 from agentbus.testing import Simulation
 

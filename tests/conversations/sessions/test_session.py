@@ -19,7 +19,7 @@ from agentbus.conversations.sessions import (
     list_sessions,
     session,
 )
-from agentbus.conversations.sessions._history_repair import NO_RESULT
+from agentbus.conversations.sessions._history_editing import NO_RESULT
 from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation

@@ -8,10 +8,9 @@ from hypothesis import strategies as st
 
 from agentbus.conversations._chat_values import Call, Said
 from agentbus.conversations.sessions._codec import FORMAT, decode, decode_head, encode, encode_head
-from agentbus.conversations.sessions._history_repair import NO_RESULT, closing, joined, open_calls
-from agentbus.conversations.sessions._keys import check_session, key_of
+from agentbus.conversations.sessions._history_editing import NO_RESULT, closing, joined, oldest, open_calls
 from agentbus.conversations.sessions._model import Head
-from agentbus.conversations.sessions._truncation import oldest
+from agentbus.conversations.sessions._open_and_list import check_session, key_of
 from agentbus.errors import CheckpointInvalid, ConfigurationError, SubjectError
 
 ASKS = Said("assistant", "", (Call("1", "look", "{}"), Call("2", "look", "{")))

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 
 from agentbus.conversations._chat_values import Call
 from agentbus.conversations.tools import as_tool, toolbox
-from agentbus.conversations.tools._docstrings import read_docstring
+from agentbus.conversations.tools._tool_spec import read_docstring
 
 from .world import Talker, Title, simulated
 

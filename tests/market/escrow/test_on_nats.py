@@ -17,9 +17,8 @@ from agentbus import Node
 from agentbus.errors import Busy
 from agentbus.market import EscrowClient, EscrowConfig, EscrowLedger, audit
 from agentbus.market.escrow import LedgerMachine, Open, Receipt
-from agentbus.market.escrow._bucket_layout import fetch, open_ledger
 from agentbus.market.escrow._model import HEAD, Head
-from agentbus.market.escrow._writer import Writer
+from agentbus.market.escrow._writer import Writer, fetch, open_ledger
 from agentbus.membership import Membership, local
 from tests.nats_server import NatsServer
 

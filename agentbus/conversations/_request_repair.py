@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ._chat_values import Said
-from .sessions._history_repair import NO_RESULT
+from .sessions._history_editing import NO_RESULT
 
 NO_ANSWER = Said("assistant", "(no answer)")
 """Stands for an answer that is empty or missing."""
