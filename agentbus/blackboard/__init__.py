@@ -13,9 +13,8 @@ from ._config import BlackboardConfig, lan, local, wan
 from ._crdt import Board, Note, Stamp, Tally, Value
 from ._machine import Gossip
 from ._model import Status
-from ._policy_access import Seat
+from ._policy_access import Seat, Watch
 from ._service import Blackboard
-from ._watch import Watch
 
 __all__ = [
     "Blackboard",

@@ -8,8 +8,7 @@ from math import isfinite
 from ..wire.v1.blackboard_pb2 import BoardGossip, BoardNote, BoardStamp, BoardStatusRequest, BoardTally
 from ..wire.v1.blackboard_pb2 import BoardStatus as StatusReply
 from ._config import MAX_NAME_BYTES
-from ._crdt import BUCKETS, MAX_WHOLE, Note, Stamp, Tally, Value
-from ._hybrid_clock import MAX_LOGICAL
+from ._crdt import BUCKETS, MAX_LOGICAL, MAX_WHOLE, Note, Stamp, Tally, Value
 from ._model import Packet, PacketKind, Status
 
 __all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode", "encode_status"]

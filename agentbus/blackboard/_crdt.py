@@ -24,11 +24,11 @@ from typing import NamedTuple
 
 Value = bytes | str | int | float | bool
 """The types of a note's value: whole numbers have 64 bits, floats are finite."""
-
 BUCKETS = 64
 OVERHEAD = 64
 """Bytes that an item is counted with beside its texts: no less than its numbers take on the wire."""
 MAX_WHOLE = (1 << 63) - 1
+MAX_LOGICAL = (1 << 32) - 1
 
 
 class Stamp(NamedTuple):
@@ -255,3 +255,39 @@ def _spell(value: Value | None) -> bytes:
     if isinstance(value, float):
         return b"f" + struct.pack(">d", value)
     return b"s" + value.encode() if isinstance(value, str) else b"y" + value
+
+
+class HybridClock:
+    """The clock of one actor.
+
+    Args:
+        actor: the actor whose stamps it makes.
+        max_ahead_s: the most seconds by which another stamp may be ahead of this node's clock.
+    """
+
+    def __init__(self, actor: str, max_ahead_s: float) -> None:
+        self.actor = actor
+        self._max_ahead_ms = max_ahead_s * 1000.0
+        self._last = (0, 0)
+
+    def next(self, wall: float) -> Stamp:
+        """A stamp greater than all that were made or heard.
+
+        Args:
+            wall: this node's clock, seconds since 1970. It may go back.
+        """
+        wall_ms, logical = self._last
+        wall_now = max(0, int(wall * 1000.0))
+        if wall_now > wall_ms:
+            self._last = (wall_now, 0)
+        else:
+            self._last = (wall_ms, logical + 1) if logical < MAX_LOGICAL else (wall_ms + 1, 0)
+        return Stamp(*self._last, self.actor)
+
+    def credible(self, stamp: Stamp, wall: float) -> bool:
+        """Whether a stamp is not too far ahead. It may be accepted later, when it comes again."""
+        return stamp.wall_ms <= wall * 1000.0 + self._max_ahead_ms
+
+    def hear(self, stamp: Stamp) -> None:
+        """Another's stamp, a credible one: later stamps will be greater."""
+        self._last = max(self._last, (stamp.wall_ms, stamp.logical))

@@ -19,8 +19,7 @@ from functools import partial
 from .. import _late as late
 from ..errors import BoardFull
 from ._config import BlackboardConfig
-from ._crdt import BUCKETS, MAX_WHOLE, Board, Id, Item, Note, Tally
-from ._hybrid_clock import HybridClock
+from ._crdt import BUCKETS, MAX_WHOLE, Board, HybridClock, Id, Item, Note, Tally
 from ._model import Add, Ahead, Changed, Effect, Event, Outdone, Packet, PacketKind, Peers, Put, Send
 
 SLACK = 2

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from math import isfinite
-from typing import Protocol
+from types import TracebackType
+from typing import Protocol, Self
 
 from ..agents._agent import Agent
 from ..errors import NotSharing, PayloadTooLarge
@@ -12,7 +14,6 @@ from ._config import MAX_NAME_BYTES
 from ._crdt import MAX_WHOLE, Board, Value
 from ._machine import Gossip
 from ._model import Add, Put
-from ._watch import Watch
 
 
 class Host(Protocol):
@@ -172,3 +173,74 @@ def _value(key: str, value: object, most: int) -> Value:
             raise TypeError(
                 f"blackboard: {key!r}: {type(value).__name__}: write bytes, text, a number or a truth value"
             )
+
+
+class Watch:
+    """The changes under a prefix. An async context manager, and an async iterator that ends with its board.
+
+    Each change is ``(key, value)``; the value None means a deletion.
+
+    Args:
+        prefix: the beginning of the keys.
+        read: returns the value of a key.
+        check: raises if the reader may not read (any more).
+        leave: called when it ends.
+    """
+
+    def __init__(
+        self,
+        prefix: str,
+        read: Callable[[str], Value | None],
+        check: Callable[[], None],
+        leave: Callable[[Watch], None],
+    ) -> None:
+        self._prefix = prefix
+        self._read = read
+        self._check = check
+        self._leave = leave
+        self._waiting: dict[str, None] = {}
+        self._came = asyncio.Event()
+        self._over = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> tuple[str, Value | None]:
+        """The next change; waits for it without a limit. Raises `NotSharing` if the seat is closed then."""
+        while not self._waiting:
+            if self._over:
+                raise StopAsyncIteration
+            self._came.clear()
+            await self._came.wait()
+        self._check()
+        key = next(iter(self._waiting))
+        del self._waiting[key]
+        return key, self._read(key)
+
+    async def next(self, *, timeout_s: float) -> tuple[str, Value | None] | None:
+        """The next change, or None if none comes within `timeout_s` seconds, or ever. Raises `NotSharing`."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await anext(self, None)
+        except TimeoutError:
+            return None
+
+    def tell(self, key: str) -> None:
+        """A note has changed."""
+        if key.startswith(self._prefix):
+            self._waiting[key] = None
+            self._came.set()
+
+    def close(self) -> None:
+        """Ends it. Waiting changes can still be read. A second call does nothing."""
+        self._over = True
+        self._came.set()
+        self._leave(self)

@@ -18,8 +18,7 @@ from ._config import BlackboardConfig, lan
 from ._crdt import Board
 from ._machine import Gossip
 from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
-from ._policy_access import Seat
-from ._watch import Watch
+from ._policy_access import Seat, Watch
 
 PATIENCE_S = 0.1
 """The longest wait of a tick, seconds, and so the longest delay of the agent's end."""

@@ -70,9 +70,8 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Finding]:
 
 async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding]:
     from agentbus.security.enroller._stream_specs import stream_specs
-    from agentbus.security.realm._drift import server_drift
     from agentbus.security.realm._folder import RealmFolder
-    from agentbus.security.realm._server_updates import OPERATOR_NODE, connect_as
+    from agentbus.security.realm._server_updates import OPERATOR_NODE, connect_as, server_drift
 
     logs.configure("error")
     if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():

@@ -11,20 +11,18 @@ rewrite it unnoticed. The escrow ledger, which keeps money, is in `agentbus.mark
 from __future__ import annotations
 
 from ._codec import read_record
-from ._config import LedgerConfig
-from ._download import download
 from ._folder_store import Folder
 from ._log import Log
 from ._machine import Evidence, Outcome
 from ._merkle import leaf_hash, verify_inclusion
-from ._model import Keep, Kind, Record
+from ._model import Keep, Kind, LedgerConfig, Record
 from ._reader import Finding, Reader
 from ._recording_rules import DEFAULT, Rule, Rules
 from ._service import Ledger
 from ._signed_checkpoints import Checkpoint, Note, is_fork, open_checkpoint
 from ._signers import COSIGNATURE, NOTE, Ed25519, Key, Signer, Signing
 from ._store import InBucket
-from ._verification import Report, verify
+from ._verification import Report, download, verify
 from ._witness import Witness
 
 __all__ = [

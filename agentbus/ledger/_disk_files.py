@@ -7,21 +7,25 @@ of the last segment was not acknowledged, and is cut off when the log is opened.
 
 from __future__ import annotations
 
+import ctypes
+import errno
 import os
+import re
+import stat
 import struct
+import sys
 import threading
 import zlib
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .._file_operations import lock, open_locked, replace_file, sync_path
 from ..errors import LedgerInvalid, StorageFailed
-from ._bounded_reads import content_of
+from ._signed_checkpoints import MAX_NOTE
 from ._store import JOURNAL, Batch
-from ._syncfs import syncing_all
-from ._tiles import File, decode_bundle, encode_bundle
+from ._tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 SYNCS = 8
 """Files that are synced at once if `syncfs` can't be used."""
@@ -32,8 +36,13 @@ SEARCHED = 1 << 31
 """Bytes that are read at most to tell an incomplete batch from an altered one."""
 LOCK = "lock"
 TEMPORARY = ".new"
-
 _HEAD = struct.Struct("<II")
+MAX_FILE = max(MAX_NOTE, WIDTH * (MAX_ENTRY + 2))
+"""Bytes of a note, a tile or a bundle."""
+TOLD_SINCE = (5, 8)
+TRUSTED = frozenset({"ext4", "xfs"})
+"""File systems whose `syncfs` does what `fsync` of each file does. One in user space need not be told of it at all."""
+MOUNTS = Path("/proc/self/mountinfo")
 
 
 class Disk:
@@ -299,3 +308,60 @@ def _failing(root: Path) -> Generator[None]:
         yield
     except OSError as error:
         raise StorageFailed(f"{root}: {error.strerror or error}") from error
+
+
+def content_of(path: Path, most: int = MAX_FILE) -> bytes:
+    """The file's content. Refuses pipes, which could block for ever, and files that are too long for the memory.
+
+    Raises:
+        OSError: it can't be read, is no file, or has more than `most` bytes.
+    """
+    descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_CLOEXEC", 0))
+    with os.fdopen(descriptor, "rb", buffering=0) as file:
+        about = os.fstat(descriptor)
+        if stat.S_ISDIR(about.st_mode):
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
+        if not stat.S_ISREG(about.st_mode):
+            raise OSError(errno.EINVAL, "not a file", str(path))
+        if about.st_size > most:
+            raise OSError(errno.EFBIG, os.strerror(errno.EFBIG), str(path))
+        return file.read()
+
+
+def syncing_all(folder: Path) -> Callable[[int], None] | None:
+    """Returns a function that syncs the file system of a folder, given an open file of it. The function raises
+    `OSError` for all writes that have failed since the file was opened. Returns None if that is not possible; sync each
+    file then."""
+    if sys.platform != "linux" or _kernel() < TOLD_SINCE or _kind(folder) not in TRUSTED:
+        return None
+    try:
+        syncfs = ctypes.CDLL(None, use_errno=True).syncfs
+    except (OSError, AttributeError):
+        return None
+    syncfs.argtypes, syncfs.restype = [ctypes.c_int], ctypes.c_int
+
+    def sync(descriptor: int) -> None:
+        if syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+
+    return sync
+
+
+def _kernel() -> tuple[int, int]:
+    match = re.match(r"(\d+)\.(\d+)", os.uname().release)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
+
+
+def _kind(folder: Path) -> str:
+    """The file system's name; empty when it isn't listed under the device's number."""
+    device = os.stat(folder).st_dev
+    number = f"{os.major(device)}:{os.minor(device)}"
+    try:
+        lines = MOUNTS.read_text(errors="replace").splitlines()
+    except OSError:
+        return ""
+    for mount, _, about in (line.partition(" - ") for line in lines):
+        if mount.split(" ")[2:3] == [number]:
+            return about.partition(" ")[0]
+    return ""

@@ -9,7 +9,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from ..errors import LedgerInvalid
-from ._bounded_reads import content_of
+from ._disk_files import content_of
 from ._merkle import HASH_BYTES, Range, consistency_ranges, inclusion_ranges, range_hash, root_of
 from ._tiles import BUNDLE, HEIGHT, WIDTH, Place, hashes_in, split_bundle, tile_of
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from hashlib import sha256
 from itertools import chain, repeat
@@ -18,22 +18,136 @@ from typing import Any, NamedTuple
 from ..bidding._decision_history import Decided, job_id
 from ..bidding._decision_history import written as told_decision
 from ..errors import AgentBusError, Busy
-from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame
+from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame, as_error
 from ._codec import SPOKEN, join_parts, write_record
 from ._model import Keep, Kind, Record
 from ._recording_rules import DECISION, Rules
-from ._request_index import Askers
-from ._streamed_replies import Answer, Answers
 from ._tiles import MAX_ENTRY
 
+LONGEST_S = 10.0
+"""Seconds after which the parts so far get a record, so that a killed process takes few words along."""
+MOST = 1024
+"""Answers that are gathered at a time."""
+KEPT = 8192
+"""Requests that are remembered at least, when there were so many."""
 LOSSES = "agentbus.lost"
 """The type of a record of kind `lost`."""
 FACTS = 600
 """Bytes of a record that are mostly enough for all but its payload."""
-
-
 Taken = tuple[bytes, asyncio.Future[int] | None]
 """A record's bytes, and the future of a caller that waits for it to be durable."""
+
+
+class Answer:
+    """Parts of one answer.
+
+    Attributes:
+        subject: where they go.
+        type: their full protobuf name.
+        since_us: when the first was taken, microseconds since 1970.
+        payloads: the parts.
+        size: their bytes.
+        frame, index: the last message of the answer so far: its frame, and its place there.
+        outcome: the name of the type of the error that broke the answer off; empty for none.
+    """
+
+    __slots__ = ("frame", "index", "outcome", "payloads", "since_us", "size", "subject", "type")
+
+    def __init__(self, subject: str, type_name: str, since_us: int) -> None:
+        self.subject = subject
+        self.type = type_name
+        self.since_us = since_us
+        self.payloads: list[bytes] = []
+        self.size = 0
+        self.frame: Frame
+        self.index = 0
+        self.outcome = ""
+
+
+class Answers:
+    """The answers that a node is giving."""
+
+    def __init__(self) -> None:
+        self._open: dict[tuple[str, int], Answer] = {}
+
+    def __len__(self) -> int:
+        return len(self._open)
+
+    def take(self, subject: str, frame: Frame, now_us: int, longest: int) -> Iterator[Answer]:
+        """Takes the parts in a frame, and returns what is to be recorded now.
+
+        Args:
+            longest: bytes of parts that one record may have.
+        """
+        for index, (request, part) in enumerate(zip(frame.answers, frame.parts, strict=True)):
+            key, payload = (subject, request), frame.payloads[index]
+            answer = self._open.get(key)
+            if answer is not None and (part == 0 or answer.size + len(payload) > longest):
+                if part == 0:
+                    answer.frame, answer.index = frame, index
+                yield self._open.pop(key)
+                answer = None
+            if part == 0:
+                continue
+            if answer is None:
+                if len(self._open) >= MOST:
+                    yield self._open.pop(next(iter(self._open)))
+                answer = self._open[key] = Answer(subject, frame.type, now_us)
+            answer.payloads.append(payload)
+            answer.size += len(payload)
+            answer.frame, answer.index = frame, index
+
+    def fail(self, subject: str, frame: Frame) -> Iterator[Answer]:
+        """Takes a frame of errors, and returns the answers that they break off."""
+        for index, request in enumerate(frame.answers):
+            answer = self._open.pop((subject, request), None)
+            if answer is not None:
+                answer.frame, answer.index = frame, index
+                error = as_error(frame.payloads[index])
+                answer.outcome = getattr(error, "error_type", "") or type(error).__name__
+                yield answer
+
+    def since(self, before_us: float) -> Iterator[Answer]:
+        """Returns the answers whose first part was taken by that time. What follows of them gets records of its own."""
+        for key in [key for key, answer in self._open.items() if answer.since_us <= before_us]:
+            yield self._open.pop(key)
+
+
+class Asker(NamedTuple):
+    """What is known of a request.
+
+    Attributes:
+        name: its sender; empty if the request was not recorded.
+        id: its id, which lacks an unknown sender's name.
+        first: the id of the first message of its chain; empty if it is not known.
+    """
+
+    name: str
+    id: str
+    first: str
+
+
+class Askers:
+    """The senders of a node's latest requests."""
+
+    def __init__(self) -> None:
+        self._old: dict[str, Asker] = {}
+        self._new: dict[str, Asker] = {}
+
+    def add(self, record: Record) -> None:
+        """Remembers the message of a record of kind `received`."""
+        if len(self._new) >= KEPT:
+            self._old, self._new = self._new, {}
+        own = record.message_id
+        self._new[own[len(record.peer) :]] = Asker(record.peer, own, record.first or own)
+
+    def of(self, inbox: str, number: int) -> Asker:
+        """The request with that number whose answer goes to that inbox."""
+        try:
+            own = f":{int(inbox.rpartition('.')[2], 16)}:{number}"
+        except ValueError:
+            return Asker("", "", "")
+        return self._new.get(own) or self._old.get(own) or Asker("", own, "")
 
 
 class Waiting(NamedTuple):

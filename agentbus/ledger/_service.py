@@ -24,16 +24,14 @@ from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded
 from ..faults import Fault, PeerEvent
 from ..messaging._serialization import Cause, Frame, full_name
 from ._codec import CosignReply, CosignRequest, HealingAction, from_outcome
-from ._config import LedgerConfig
 from ._log import Log
 from ._machine import Outcome
-from ._model import Kind, Record
-from ._record_queue import Intake, Taken
+from ._model import Kind, LedgerConfig, Record
+from ._record_queue import LONGEST_S, Intake, Taken
 from ._recording_rules import Rules
 from ._signed_checkpoints import Checkpoint, Note, Signature
 from ._signers import COSIGNATURE, Key, Signer
 from ._store import WITNESSED, Store
-from ._streamed_replies import LONGEST_S
 
 WITNESSES = 2
 """With fewer, a log has a warning."""

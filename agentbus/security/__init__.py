@@ -10,7 +10,7 @@ Needs the extra ``security``: ``pip install 'agentbus-network[security]'``.
 
 from __future__ import annotations
 
-from ._missing_extra import MissingPackage
+from ._model import MissingPackage
 
 try:
     import nacl  # noqa: F401 # pyright: ignore[reportUnusedImport]

@@ -7,6 +7,7 @@ appears in no `repr`, error or log.
 from __future__ import annotations
 
 import json
+import ssl
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -260,3 +261,13 @@ def read_secret(path: Path | str, remedy: str) -> str:
         raise ConfigurationError(f"can't read {path}: {error.strerror}; {remedy}") from None
     except UnicodeDecodeError:
         raise ConfigurationError(f"{path} is not text: {remedy}") from None
+
+
+def trusting(realm: RealmFile) -> ssl.SSLContext:
+    """Trusts the realm's authority only, or the system's where the realm has none. Raises `ConfigurationError`."""
+    try:
+        context = ssl.create_default_context(cadata=realm.ca or None)
+    except ssl.SSLError:
+        raise ConfigurationError("the realm's certificate authority is no certificate: PEM is expected") from None
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    return context

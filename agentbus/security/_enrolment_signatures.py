@@ -7,20 +7,21 @@ that role, and the time is within its validity.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from ..errors import NotYetTrusted, Unauthorized
 from ._codec import decode_enrolment, encode_enrolment
 from ._keys import SIGNATURE_BYTES, KeyPair, public_nkey, verified
 from ._model import Enrolment
 
+if TYPE_CHECKING:
+    from ..content.provenance._in_toto_statement import Origin
+
 DOMAIN = b"agentbus enrolment v1\0"
 SKEW_S = 60
 """Seconds by which the issuer's clock may be ahead of a receiver's."""
-
 Issuers = Mapping[bytes, str]
 """The realm's issuers: each public key, 32 bytes, with the role that it issues."""
-
-
 FormerIssuers = Mapping[bytes, tuple[str, int]]
 """Issuers that were replaced: public key to the role, and the time (seconds since 1970) up to which durable frames were
 signed under what it has issued."""
@@ -59,3 +60,38 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
     if not enrolment.issued_s - SKEW_S <= now_s < enrolment.expires_s:
         raise Unauthorized(f"node {enrolment.node!r}: its enrolment has expired, or is not valid yet: let it renew it")
     return enrolment
+
+
+class Attester:
+    """A node's key and enrolment, as they are now.
+
+    Args:
+        pair: the node's key.
+        enrolment: its signed enrolment, which goes into each statement: it shows whose the key is.
+        issuers, former: the realm's issuers, and those that were replaced.
+        realm: the realm's name.
+    """
+
+    def __init__(self, pair: KeyPair, enrolment: bytes, issuers: Issuers, former: FormerIssuers, realm: str) -> None:
+        self.key_id = pair.public
+        self.public_key = pair.key
+        self.sign = pair.sign
+        self.enrolment = enrolment
+        self._issuers = issuers
+        self._former = former
+        self._realm = realm
+
+    def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
+        """Whether the node that a statement names has signed it: a `Check` of
+        `agentbus.content.provenance._signed_statements`.
+        Its enrolment had to be valid at the time that the statement gives."""
+        when_s = origin.made_us / 1e6
+        former = {key: role for key, (role, until_s) in self._former.items() if when_s < until_s}
+        try:
+            found = verified_enrolment(origin.enrolment, {**former, **self._issuers}, self._realm, when_s)
+        except NotYetTrusted:
+            return None
+        except Unauthorized:
+            return None if origin.realm != self._realm else False
+        speaks = origin.realm == found.realm and origin.node == found.node and found.hosts(origin.agent or origin.node)
+        return speaks and verified(found.key, signed, signature)

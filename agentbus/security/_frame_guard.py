@@ -30,8 +30,7 @@ from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFa
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Repeated, Transport
 from ._codec import decode_enrolment
-from ._content_attestation import Attester
-from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, verified_enrolment
+from ._enrolment_signatures import SKEW_S, Attester, FormerIssuers, Issuers, verified_enrolment
 from ._graylist_sampling import Isolated
 from ._keys import SIGNATURE_BYTES, KeyPair, verified
 from ._model import Enrolment

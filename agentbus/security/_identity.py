@@ -22,14 +22,13 @@ from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
 from ..runtime._node import Node
 from ..transports.nats._transport import Endpoint, NatsTransport
-from ._credentials import Credentials
+from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
 from ._frame_guard import Guard
-from ._tls import trusting
 from .electorate import Electorate
 from .electorate._voter_set_follower import Following
-from .sealing._content_keys import unsealed_key
+from .sealing._group_encryption import unsealed_key
 
 MAKERS = ("enroller", "operator")
 """The roles that may create streams."""

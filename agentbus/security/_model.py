@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ..errors import ConfigurationError
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Enrolment:
@@ -51,3 +53,11 @@ class Token:
     until_s: float
     jobs: tuple[str, ...] = ()
     used_by: bytes = b""
+
+
+class MissingPackage(ConfigurationError, ModuleNotFoundError):
+    """A package of the extra ``security`` is not installed."""
+
+    def __init__(self, error: ModuleNotFoundError) -> None:
+        super().__init__(f"identities need {error.name}: pip install 'agentbus-network[security]'")
+        self.name = error.name

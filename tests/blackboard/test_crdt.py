@@ -10,8 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.blackboard import Board, Note, Stamp, Tally, Value
-from agentbus.blackboard._crdt import BUCKETS, Id, Item, fingerprint
-from agentbus.blackboard._hybrid_clock import MAX_LOGICAL, HybridClock
+from agentbus.blackboard._crdt import BUCKETS, MAX_LOGICAL, HybridClock, Id, Item, fingerprint
 
 VALUES: st.SearchStrategy[Value | None] = st.one_of(
     st.none(),

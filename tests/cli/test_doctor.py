@@ -14,8 +14,8 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, Node, StreamLimits
 from agentbus.messaging import _stream_monitor as stream_watch
-from agentbus.security.realm import _account_exports as separation
 from agentbus.security.realm import _folder as folder
+from agentbus.security.realm import _permissions as separation
 from tests.nats_server import NatsServer
 from tests.security.realms.world import World
 from tests.waiting import until

@@ -37,7 +37,7 @@ async def test_the_realm_stays_and_the_server_goes(tmp_path: Path) -> None:
 
 
 async def let_in_without_an_identity(url: str, realm: RealmFolder) -> bool:
-    from agentbus.security._tls import trusting
+    from agentbus.security._credentials import trusting
 
     transport = NatsTransport(url, tls=trusting(realm.public), tls_first=True, user="agentbus", password="guessed")
     try:

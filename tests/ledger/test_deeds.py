@@ -18,8 +18,8 @@ from agentbus.healing import Healer
 from agentbus.healing._codec import HealingAction
 from agentbus.ledger import InBucket, Kind, Ledger, verify
 from agentbus.ledger._disk_files import Disk
-from agentbus.ledger._download import places
 from agentbus.ledger._store import CHECKPOINT
+from agentbus.ledger._verification import places
 from agentbus.market import EscrowClient, EscrowLedger
 from agentbus.market._codec import encode
 from agentbus.market.agreements import Acceptance, Approval, Demand, Escrowed, Offer, Ruling, Usage

@@ -15,9 +15,8 @@ from agentbus.cli._main import main
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Checkpoint, Folder, Kind, Log, Record, verify
 from agentbus.ledger._codec import write_record
-from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._disk_files import MOUNTS, Disk, syncing_all
 from agentbus.ledger._signed_checkpoints import sign
-from agentbus.ledger._syncfs import MOUNTS, syncing_all
 from agentbus.ledger._tiles import encode_bundle
 from tests.ledger.logs import LOG, LOG_KEY, entries, write
 
@@ -200,7 +199,7 @@ def test_files_are_synced_at_once_only_where_that_is_known_to_work(
 ) -> None:
     device = os.stat(tmp_path).st_dev
     mounts = tmp_path / "mounts"
-    monkeypatch.setattr("agentbus.ledger._syncfs.MOUNTS", mounts)
+    monkeypatch.setattr("agentbus.ledger._disk_files.MOUNTS", mounts)
     assert syncing_all(tmp_path) is None, "nobody says what file system it is"
     line = f"1 2 {os.major(device)}:{os.minor(device)} / / rw - %s /dev/x rw\n"
     mounts.write_text(line % "fuse.sshfs")

@@ -12,7 +12,7 @@ from typing import Any
 
 from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import NOTE, Checkpoint, Key, Note, Reader, Record, Report, open_checkpoint, read_record, verify
-from agentbus.ledger._bounded_reads import content_of
+from agentbus.ledger._disk_files import content_of
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
 from agentbus.observability._terminal import shell_word
 

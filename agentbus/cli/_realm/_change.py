@@ -94,7 +94,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     import asyncio
     from time import time
 
-    from agentbus.security.realm._layout_changes import beside, without
+    from agentbus.security.realm._permissions import beside, without
     from agentbus.security.realm._server_updates import delete_data
 
     now_s = int(time())

@@ -30,7 +30,7 @@ from ._codec import (
     WaitingRequest,
     answer_to,
 )
-from ._config import ApprovalsConfig
+from ._machine import ApprovalsConfig
 from ._model import Answer, Outcome
 from ._service import Approvals
 from ._signatures import signed_answer, verified_answer

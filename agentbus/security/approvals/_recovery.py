@@ -9,24 +9,134 @@ no desk answers there any more. Of several desks that see this, one gets the que
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from hashlib import sha256
 
 from ...agents._context import Context
 from ...approvals import Question
-from ...errors import AgentBusError
-from ._approval_store import Shelf
-from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, encode_kept
+from ...errors import AgentBusError, Conflict, said
+from ...storage import Bucket
+from ...transports._stream_specs import default
+from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
 from ._machine import Docket
 from ._model import Answered, Asked, Call, Decided
 from ._requests import facts, is_about
 
+BUCKET = "checkpoints"
+BUCKET_BYTES = default(256 << 20)
+PLACE = "calls"
+"""The token between the desk's name and the call's digest."""
+TIMEOUT_S = 5.0
 ANSWER_S = 2.0
 """Seconds in which a desk must say that it is there."""
 NONE = "-"
 """The number of no call."""
 Read = Callable[[AnswerRequest, Context], Answered]
 """Verifies an answer. Raises `Unauthorized`."""
+
+
+class Shelf:
+    """The kept calls of one desk.
+
+    Args:
+        ctx: the desk's.
+        keep_s: seconds after which a call is forgotten.
+
+    Attributes:
+        places: the keys of the calls that wait at the desk now, by their number.
+        lock: held while a kept call is asked about or decided.
+    """
+
+    def __init__(self, ctx: Context, keep_s: float) -> None:
+        self.places: dict[str, str] = {}
+        self.lock = asyncio.Lock()
+        self._ctx = ctx
+        self._keep_s = int(keep_s)
+        self._taken: set[str] = set()
+        self._bucket: Bucket | None = None
+
+    def reserve(self, call: str) -> str:
+        """A key for a call. Of equal calls that wait at the same time, each has its own, until `release`."""
+        digest, number = sha256(call.encode("utf-8", "replace")).hexdigest()[:40], 0
+        while (place := f"{self._ctx.me}.{PLACE}.{digest}.{number}") in self._taken:
+            number += 1
+        self._taken.add(place)
+        return place
+
+    def release(self, place: str) -> None:
+        """Its requester waits no longer."""
+        self._taken.discard(place)
+
+    async def find(self, place: str) -> tuple[KeptCall, int] | None:
+        """What is kept under a key, and its revision."""
+        try:
+            entry = await (await self._opened()).get(place)
+        except AgentBusError as error:
+            self._warn(error)
+            return None
+        kept = decode_kept(entry.value) if entry is not None else None
+        return (kept, entry.revision) if entry is not None and kept is not None else None
+
+    async def take(self, place: str, revision: int) -> bool:
+        """Removes a call, and returns whether it was still there: of several who take it, one gets True."""
+        try:
+            await (await self._opened()).delete(place, revision=revision)
+        except Conflict:
+            return False
+        except AgentBusError as error:
+            self._warn(error)
+            return False
+        return True
+
+    async def keep(self, place: str, kept: KeptCall) -> None:
+        """Writes a call. Raises `StorageFailed`, `StorageFull`, `Unauthorized`."""
+        await (await self._opened()).put(place, kept.SerializeToString(), ttl_s=self._keep_s)
+
+    async def try_to_keep(self, place: str, kept: KeptCall) -> bool:
+        """Writes a call, if the storage lets it: else it is forgotten when its desk stops."""
+        try:
+            await self.keep(place, kept)
+        except AgentBusError as error:
+            self._warn(error)
+            return False
+        return True
+
+    async def remove(self, place: str) -> None:
+        """Forgets a call. Raises as `keep`."""
+        await (await self._opened()).delete(place)
+
+    async def claim(self, place: str, kept: KeptCall, revision: int) -> bool:
+        """Writes a call that another desk has kept, and returns whether nobody did so before. Raises as `keep`."""
+        try:
+            await (await self._opened()).update(place, kept.SerializeToString(), revision=revision, ttl_s=self._keep_s)
+        except Conflict:
+            return False
+        return True
+
+    async def all(self) -> list[tuple[str, KeptCall, int]]:
+        """All kept calls, of other nodes too, and their revisions. Raises `StorageFailed` where the realm has kept
+        nothing yet."""
+        bucket = Bucket(self._ctx.transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=TIMEOUT_S, new_id=str)
+        entries = await bucket.entries(f"{self._ctx.me}.{PLACE}.>")
+        return [
+            (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
+        ]
+
+    async def _opened(self) -> Bucket:
+        if self._bucket is None:
+            ctx = self._ctx
+            self._bucket = await Bucket.open(
+                ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S
+            )
+        return self._bucket
+
+    def _warn(self, error: AgentBusError) -> None:
+        self._ctx.log.warning(
+            "the storage does not keep a question: it is forgotten if this node stops",
+            error=f"{type(error).__name__}: {said(error)}",
+        )
 
 
 class Keeper:

@@ -16,12 +16,10 @@ from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
 from ...errors import AgentBusError, Busy, Refused, said
 from .._enrolment_signatures import Issuers
-from ._approval_store import Shelf
 from ._codec import AnswerReply, AnswerRequest, ApprovalDecided, WaitingReply, WaitingRequest, encode_decided
-from ._config import ApprovalsConfig
-from ._machine import Docket
+from ._machine import ApprovalsConfig, Docket
 from ._model import Agreed, Answered, Asked, AskedAgain, Decided, Gone, Outcome, Refusal, Tick
-from ._recovery import Keeper
+from ._recovery import Keeper, Shelf
 from ._requests import LIST_BYTES, SHOWN_BYTES, call_for, enrolled, error_of, facts, waiting  # noqa: F401 # pyright: ignore[reportUnusedImport]
 from ._signatures import ROLE, Approvers, verified_answer
 

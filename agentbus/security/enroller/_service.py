@@ -39,8 +39,7 @@ from ..realm._permissions import Layout
 from ..realm._registry_file import BOOKS, Books, open_books, read_books
 from ..realm._state import REALM, read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
-from ._decisions import Desk, Standing
-from ._enrolment_rules import RESERVED, StillEnrolled, Terms, policy_of
+from ._decisions import RESERVED, Desk, Standing, StillEnrolled, Terms, policy_of
 from ._stream_specs import BUCKET_BYTES, stream_specs
 from ._voter_set_publisher import Publisher, with_seats
 

@@ -10,9 +10,8 @@ from collections.abc import Callable
 
 from .._keys import KeyPair, Kind
 from . import _server_config as server_files
-from ._account_exports import exports_of, imports_of
 from ._jwt import AccountLimits, account_claims, encode, operator_claims, system_user_claims
-from ._permissions import permissions
+from ._permissions import exports_of, imports_of, permissions
 from ._state import RealmState
 
 MOVE_S = 86400

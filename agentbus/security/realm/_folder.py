@@ -31,11 +31,10 @@ from ..electorate._model import VOTERS, Member
 from . import _server_config as server_files
 from ._account_jwts import MOVE_S, SYSTEM_S, accounts_config, streams_account_jwt, temporary_user, users_account_jwt
 from ._certificates import hosts_of
-from ._folder_lock import locked
 from ._identity_issuer import Wanted, issue_with_reentry
 from ._jwt import revocations, signing_keys
 from ._permissions import Layout
-from ._registry_file import open_books
+from ._registry_file import locked, open_books
 from ._server_folders import ServerFolders, host_of, hosts_of_servers
 from ._state import REALM, RealmState, read_state
 

@@ -24,7 +24,7 @@ Reference: NATS documentation, "Authorization", "Scoped signing keys"; docs/wire
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ..._subjects import check_name
 from ...errors import ConfigurationError
@@ -37,11 +37,13 @@ ENROL_TYPE = "agentbus-wire-v1-EnrolmentRequest"
 APPROVING = ("agentbus-wire-v1-WaitingRequest", "agentbus-wire-v1-AnswerRequest")
 """The types of an approver's requests."""
 ROLES = ("agent", "approver", "enroller", "joiner", "observer", "operator")
-
 _READ = ("STREAM.INFO.{s}", "STREAM.MSG.GET.{s}")
 _CONSUME = ("CONSUMER.CREATE.{s}.*", "CONSUMER.INFO.{s}.*", "CONSUMER.MSG.NEXT.{s}.*")
 _MAKE = ("STREAM.CREATE.{s}", "STREAM.UPDATE.{s}")
 _RULE = ("STREAM.PURGE.{s}", "STREAM.MSG.DELETE.{s}", "STREAM.DELETE.{s}", "CONSUMER.DELETE.{s}.*")
+SERVICES = ("$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$KV.>")
+KINDS = ("log", "dead", "seen", "content", "epochs", "shard")
+"""The kinds of streams with subjects below the realm's name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -243,3 +245,71 @@ def _settled(streams: Iterable[str]) -> tuple[str, ...]:
     return tuple(
         f"$JS.{kind}.{form.format(stream)}.>" for stream in streams for kind in ("ACK", "FC") for form in forms
     )
+
+
+def exports_of(realm: str) -> list[dict[str, str]]:
+    """The exports of the streams' account: storing, JetStream's API, and the messages for followers."""
+    services = [*SERVICES, *(f"{realm}.{kind}.>" for kind in KINDS)]
+    inboxes = f"{realm}.in.>"
+    return [
+        *({"name": each, "subject": each, "type": "service", "response_type": "Stream"} for each in services),
+        {"name": inboxes, "subject": inboxes, "type": "stream"},
+    ]
+
+
+def imports_of(realm: str, account: str) -> list[dict[str, str]]:
+    """The matching imports of the users' account, from `account`, a public key."""
+    return [
+        {**{key: each[key] for key in ("name", "subject", "type")}, "account": account} for each in exports_of(realm)
+    ]
+
+
+def without(
+    layout: Layout, *, buckets: Iterable[str] = (), jobs: Iterable[str] = (), escrows: Iterable[str] = ()
+) -> Layout:
+    """The layout without these. Raises `ConfigurationError` if one of them is not in it."""
+    gone = {"bucket": {*buckets}, "job": {*jobs}, "escrow ledger": {*escrows}}
+    there = {"bucket": {*layout.buckets}, "job": {*layout.jobs}, "escrow ledger": {*layout.escrows}}
+    for kind, names in gone.items():
+        if missing := names - there[kind]:
+            known = ", ".join(sorted(there[kind])) or "none"
+            raise ConfigurationError(f"realm {layout.realm!r} has no {kind} {min(missing)!r}: there is {known}")
+    named = gone["bucket"] | gone["escrow ledger"]
+    return replace(
+        layout,
+        buckets={name: keys for name, keys in layout.buckets.items() if name not in gone["bucket"]},
+        jobs=tuple(job for job in layout.jobs if job not in gone["job"]),
+        escrows=tuple(escrow for escrow in layout.escrows if escrow not in gone["escrow ledger"]),
+        rooms={name: room for name, room in layout.rooms.items() if name not in named},
+        former_jobs=_joined(layout.former_jobs, gone["job"]),
+        former_escrows=_joined(layout.former_escrows, gone["escrow ledger"]),
+    )
+
+
+def beside(
+    layout: Layout,
+    *,
+    buckets: Mapping[str, Sequence[str]] | None = None,
+    jobs: Iterable[str] = (),
+    escrows: Iterable[str] = (),
+    rooms: Mapping[str, int] | None = None,
+) -> Layout:
+    """The layout with these added; an existing bucket gets further keys. Raises `ConfigurationError`,
+    `SubjectError`."""
+    keys = {name: tuple(patterns) for name, patterns in layout.buckets.items()}
+    for name, patterns in (buckets or {}).items():
+        keys[name] = _joined(keys.get(name, ()), patterns)
+    jobs, escrows = _joined(layout.jobs, jobs), _joined(layout.escrows, escrows)
+    return replace(
+        layout,
+        buckets=keys,
+        jobs=jobs,
+        escrows=escrows,
+        rooms={**layout.rooms, **(rooms or {})},
+        former_jobs=tuple(job for job in layout.former_jobs if job not in jobs),
+        former_escrows=tuple(escrow for escrow in layout.former_escrows if escrow not in escrows),
+    )
+
+
+def _joined(some: Iterable[str], others: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys((*some, *others)))

@@ -8,6 +8,7 @@ can't use it. A file that can't be read is an error, because without it every na
 from __future__ import annotations
 
 import json
+import os
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Generator, Mapping
@@ -16,11 +17,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ...errors import ConfigurationError
+from ..._file_operations import lock
+from ...errors import Busy, ConfigurationError
 from .._credentials import read_secret, write_secret
 from .._model import Token
 from ..electorate._model import Member
-from ._folder_lock import locked
 
 BOOKS = "register.json"
 LOCK = "register.lock"
@@ -28,6 +29,7 @@ LOCK_S = 2.0
 """Seconds to wait for another process that uses the file."""
 Counted = dict[bytes, list[tuple[float, bytes]]]
 """A quota's counts: for each sponsor the times, and the newcomers."""
+PAUSE_S = 0.005
 
 
 @dataclass(slots=True)
@@ -166,3 +168,25 @@ def _text(value: bytes) -> str:
 
 def _bytes(text: str) -> bytes:
     return b64decode(text, validate=True)
+
+
+@contextmanager
+def locked(path: Path, what: str, wait_s: float) -> Generator[None]:
+    """Holds the lock within the block. Errors name `what` is locked.
+
+    Raises:
+        ConfigurationError: the lock's file can't be made. Busy: another process has had it for `wait_s`.
+    """
+    try:
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise ConfigurationError(f"can't write to {path.parent}: {error.strerror}") from None
+    try:
+        until = time.monotonic() + wait_s
+        while not lock(descriptor):
+            if time.monotonic() > until:
+                raise Busy(f"another process has had {what} for {wait_s:g} s: try again")
+            time.sleep(PAUSE_S)
+        yield
+    finally:
+        os.close(descriptor)

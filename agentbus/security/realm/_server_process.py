@@ -14,7 +14,7 @@ from pathlib import Path
 from ...errors import NotConnected, ServerFailed
 from ...transports.embedded._server_binary import find_server
 from ...transports.nats._transport import Endpoint, NatsTransport
-from .._tls import trusting
+from .._credentials import trusting
 from ._folder import RealmFolder
 from ._server_config import with_websocket
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from ._config import Parameter, ScoreConfig
-from ._machine import Scores
+from ._machine import Parameter, ScoreConfig, Scores
 from ._model import Departed, Did, Introduced, Level, Moved
 from ._service import Scorekeeper
 

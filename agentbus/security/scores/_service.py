@@ -20,8 +20,7 @@ from ...faults import FALSE_ACCUSER, LYING, MISBEHAVING, Fault
 from ...limits import BROKEN, INVALID, KEPT, Principal
 from .._keys import public_nkey
 from ..electorate import Electorate
-from ._config import ScoreConfig
-from ._machine import Scores
+from ._machine import ScoreConfig, Scores
 from ._model import Departed, Did, Introduced, Level, Moved
 
 TICK_S = 1.0

@@ -9,9 +9,8 @@
 from __future__ import annotations
 
 from ._codec import GroupEpoch, GroupKeyRequest, Sealed
-from ._config import GroupConfig
 from ._group_encryption import seal_for_group, unseal_in_group
-from ._machine import GroupKeys, KeyRing
+from ._machine import GroupConfig, GroupKeys, KeyRing
 from ._model import Epoch
 from ._recipient_encryption import seal, unseal
 from ._service import GroupKeeper, GroupMember

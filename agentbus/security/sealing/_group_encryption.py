@@ -8,7 +8,7 @@ import os
 from collections.abc import Sequence
 from typing import TypeVar
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from ...errors import Unauthorized
 from ...messaging._serialization import full_name
@@ -18,7 +18,6 @@ from ._model import Epoch
 from ._recipient_encryption import NONCE_BYTES, decrypted, encrypted, seal, unseal
 
 M = TypeVar("M", bound=Message)
-
 SIGNED = b"agentbus sealed for a group v1\0"
 
 
@@ -122,3 +121,35 @@ def taken(told: GroupEpoch, keeper: bytes, pair: KeyPair, members: int) -> Epoch
 
 def _context(signed: bytes) -> str:
     return hashlib.sha256(signed).hexdigest()
+
+
+def sealed_key(key: bytes, *, epoch: Epoch, sender: KeyPair) -> bytes:
+    """Encrypts a key for each member of an epoch."""
+    context = _content_context(epoch.group)
+    keys = (seal(EpochKey(key=key), to=member, sender=sender, context=context) for member in sorted(epoch.members))
+    return bound(each.SerializeToString() for each in keys)
+
+
+def unsealed_key(sealed: bytes, *, group: str, pair: KeyPair) -> bytes | None:
+    """The key, if it was encrypted for this key pair, too; else None.
+
+    Raises:
+        Unauthorized: it was altered, or is none.
+    """
+    at = 0
+    while at < len(sealed):
+        start = at + 4
+        at = start + int.from_bytes(sealed[at:start], "big")
+        if pair.key not in sealed[start:at]:
+            continue
+        try:
+            mine = Sealed.FromString(sealed[start:at])
+        except DecodeError:
+            raise Unauthorized(f"content with damaged keys of group {group!r}: get its address again") from None
+        if mine.to == pair.key:
+            return unseal(mine, EpochKey, pair, context=_content_context(group)).key
+    return None
+
+
+def _content_context(group: str) -> str:
+    return f"content of {group}"

@@ -18,10 +18,17 @@ from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected, Unauthorized
 from .._keys import KEY_BYTES, KeyPair, key_of, public_nkey
 from ._codec import GroupEpoch, GroupKeyRequest, Sealed
-from ._config import GroupConfig
-from ._content_keys import sealed_key, unsealed_key
-from ._group_encryption import announced, context_of, handed, seal_for_group, taken, unseal_in_group
-from ._machine import GroupKeys, KeyRing
+from ._group_encryption import (
+    announced,
+    context_of,
+    handed,
+    seal_for_group,
+    sealed_key,
+    taken,
+    unseal_in_group,
+    unsealed_key,
+)
+from ._machine import GroupConfig, GroupKeys, KeyRing
 from ._model import Asked, Effect, Epoch, Hand, Learned, LeftOut, Members, Refusal, Tick
 
 M = TypeVar("M", bound=Message)

@@ -15,8 +15,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Node
 from agentbus.errors import ConfigurationError, ServerFailed, Unauthorized
-from agentbus.security._credentials import read_secret, write_secret
-from agentbus.security._tls import trusting
+from agentbus.security._credentials import read_secret, trusting, write_secret
 from agentbus.security.realm._certificates import SERVER_DAYS, end_of, hosts_of, server_certificate
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._folder import RealmFolder

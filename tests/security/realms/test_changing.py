@@ -18,8 +18,7 @@ from agentbus.security.realm import _cluster_migration as growing
 from agentbus.security.realm._cluster_migration import grow
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._folder import RealmFolder
-from agentbus.security.realm._layout_changes import beside, without
-from agentbus.security.realm._permissions import Layout, permissions
+from agentbus.security.realm._permissions import Layout, beside, permissions, without
 from agentbus.security.realm._server_updates import delete_data, push
 from agentbus.storage import Bucket
 from agentbus.transports.nats._transport import NatsTransport

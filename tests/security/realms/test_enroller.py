@@ -36,8 +36,7 @@ from agentbus.security.enroller._codec import (
     encode_request,
     encode_wish,
 )
-from agentbus.security.enroller._decisions import TOKEN, Desk, Standing
-from agentbus.security.enroller._enrolment_rules import StillEnrolled, Terms
+from agentbus.security.enroller._decisions import TOKEN, Desk, Standing, StillEnrolled, Terms
 from agentbus.security.enroller._model import NEWCOMER, RENEWAL, Proofs, Token, Wish
 from agentbus.security.realm import _registry_file as books_module
 from agentbus.security.realm._identity_issuer import MAX_NODE, REENTRY_S, Issued, Wanted, issue, issue_with_reentry
