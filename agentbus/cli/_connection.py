@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+from argparse import Namespace
 from collections import deque
 from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
@@ -16,10 +17,11 @@ from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._identity_protocol import NodeIdentity
+from agentbus.runtime._node import Node
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Denial, Headers, LinkState, LinkWatcher, Transport
 
-from ._discovery_census import Census
+from ._discovery import Census
 from ._output import note
 
 CONNECT_S = 3.0
@@ -217,3 +219,16 @@ async def linked(url: str | None, realm: str, identity: NodeIdentity | None = No
         yield link
     finally:
         await transport.close()
+
+
+@asynccontextmanager
+async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
+    """A node without agents, for one command: in the realm of its words, or of the identity that they name."""
+    logs.configure("error")
+    realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
+    node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)
+    await node.start(timeout_s=START_S)
+    try:
+        yield node
+    finally:
+        await node.stop()

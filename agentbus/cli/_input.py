@@ -6,6 +6,8 @@ import json
 import sys
 from typing import BinaryIO
 
+from agentbus.detection.tables._formats import binary_format
+
 from ._error_output import UsageError
 
 MAX_INPUT_MIB = 256
@@ -31,8 +33,6 @@ def read_input(file: str) -> str:
     try:
         return content.decode(encoding)
     except UnicodeDecodeError as error:
-        from agentbus.detection.tables._formats import binary_format
-
         if found := binary_format(bytes(content[: 1 << 16])):
             raise UsageError(f"{name} is {found[0]}. Give a text file with JSON.") from None
         line = content.count(b"\n", 0, error.start) + 1

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from types import TracebackType
+from typing import Any, Self
+
+from rich.box import SIMPLE_HEAD
+from rich.console import Console
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
 
 from agentbus.observability._terminal import json_text, needs_escapes, printable, printable_lines, shell_word
-
-if TYPE_CHECKING:
-    from rich.table import Table
 
 Rows = Sequence[Sequence[str]]
 
@@ -51,8 +56,6 @@ def compact(value: object) -> str:
 def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> None:
     """A table; the columns that `numbers` names stand to the right."""
     if on_terminal():
-        from rich.console import Console
-
         Console().print(rich_table(columns, rows, numbers))
         return
     line(plain_table(columns, rows, numbers))
@@ -76,9 +79,6 @@ def plain_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ())
 
 def rich_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> Table:
     """The table for a terminal."""
-    from rich.box import SIMPLE_HEAD
-    from rich.table import Table
-    from rich.text import Text
 
     made = Table(box=SIMPLE_HEAD, pad_edge=False)
     for name in columns:
@@ -94,3 +94,46 @@ def _filtered(columns: Sequence[str], row: Sequence[str]) -> list[str]:
         shell_word(cell) if column in _NAME_COLUMNS and needs_escapes(cell) else printable(cell)
         for column, cell in zip(columns, row, strict=False)
     ]
+
+
+class Screen:
+    """Shows one table again and again.
+
+    Args:
+        columns, numbers: see `table`.
+        live: it will be renewed.
+    """
+
+    def __init__(self, columns: Sequence[str], numbers: Sequence[str], *, live: bool) -> None:
+        self._columns = columns
+        self._numbers = numbers
+        self._in_place = live and on_terminal()
+        self._live: Live | None = None
+        self._shown = 0
+        self._exit = ExitStack()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._exit.close()
+
+    def records(self, records: Iterable[Mapping[str, Any]]) -> None:
+        """Prints objects instead, one a line."""
+        for values in records:
+            record(values)
+
+    def rows(self, rows: Rows) -> None:
+        """Shows the table with these rows."""
+        if not self._in_place:
+            if self._shown:
+                line("")
+            self._shown += 1
+            table(self._columns, rows, self._numbers)
+            return
+        made = rich_table(self._columns, rows, self._numbers)
+        if self._live is None:
+            self._live = self._exit.enter_context(Live(made, auto_refresh=False, vertical_overflow="visible"))
+        self._live.update(made, refresh=True)

@@ -8,10 +8,29 @@ the agent's lifetime must be over within ``restart_s``, else the next node asks 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from hashlib import blake2b
 
 from ._config import HealingConfig
 from ._model import Perform, Restart
+
+
+def rendezvous(key: str, nodes: Iterable[str]) -> list[str]:
+    """The nodes in the order of their scores for `key`, highest first: when one goes the others keep theirs."""
+
+    def score(node: str) -> tuple[bytes, str]:
+        return blake2b(f"{key}\0{node}".encode(), digest_size=8).digest(), node
+
+    return sorted(set(nodes), key=score, reverse=True)
+
+
+def least_loaded(key: str, nodes: Iterable[str], load: Callable[[str], float | None]) -> list[str]:
+    """The nodes by load, least first; those whose load is unknown come last; ties in rendezvous order."""
+    order = rendezvous(key, nodes)
+    known = {node: load(node) for node in order}
+    return sorted(order, key=lambda node: (known[node] is None, known[node] or 0.0))
+
 
 MAX_TURNS = 1024
 _Key = tuple[str, str]

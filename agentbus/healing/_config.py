@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import isfinite
 
+from agentbus._backoff import backoff_s
+
 from ..errors import ConfigurationError
 
 
@@ -82,7 +84,7 @@ class HealingConfig:
 
     def probation_for(self, faults: int) -> float:
         """Seconds of probation after so many faults within the window."""
-        return min(self.probation_max_s, self.probation_s * 2.0 ** min(max(faults, 1) - 1, 64))
+        return backoff_s(max(faults, 1) - 1, self.probation_s, self.probation_max_s)
 
     @classmethod
     def local(cls, *, faulty: int = 3) -> HealingConfig:

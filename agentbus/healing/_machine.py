@@ -25,10 +25,9 @@ from dataclasses import dataclass, replace
 
 from ..faults import FAILED
 from ..peers import Standing
-from ._action_failover import Turns
+from ._action_failover import Turns, least_loaded, rendezvous
 from ._config import HealingConfig
 from ._fault_knowledge import Knowledge, Known
-from ._log_texts import nothing, outcome_of, record_of, why
 from ._model import (
     Action,
     Announced,
@@ -52,8 +51,11 @@ from ._model import (
     Tick,
     Told,
     Trouble,
+    nothing,
+    outcome_of,
+    record_of,
+    why,
 )
-from ._placement import least_loaded, rendezvous
 from ._policy import Policy
 from ._quorum import Voices
 from ._rate_limits import Limits

@@ -6,10 +6,13 @@ Each node hosts one. It hears each `Fault` of its own node only. Reports of othe
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import ClassVar
+
+from agentbus._backoff import backoff_s
 
 from .._subjects import check_name
 from ..agents._agent import Agent
@@ -38,7 +41,6 @@ from ._codec import (
 from ._config import HealingConfig
 from ._effector import Effector, OnRehost, OnRestart
 from ._fault_knowledge import Knowledge
-from ._log_buffer import Journal
 from ._machine import REQUESTED, HealingMachine
 from ._model import (
     Announced,
@@ -60,6 +62,47 @@ from ._model import (
 )
 from ._policy import Policy
 from ._restart_requests import Hosting
+
+WAITING = 1024
+"""Steps kept while they can't be stored; of more the oldest are dropped, and counted."""
+FIRST_RETRY_S = 0.5
+LAST_RETRY_S = 10.0
+
+
+class Journal:
+    """Steps that wait to be stored."""
+
+    def __init__(self) -> None:
+        self._waiting: deque[HealingAction] = deque()
+        self._failures = 0
+        self._next_s = 0.0
+        self.dropped = 0
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def add(self, action: HealingAction) -> None:
+        """One more, to be stored after the others."""
+        if len(self._waiting) >= WAITING:
+            self._waiting.popleft()
+            self.dropped += 1
+        self._waiting.append(action)
+
+    def first(self, now: float) -> HealingAction | None:
+        """The step to store now; None if there is none."""
+        return self._waiting[0] if self._waiting and now >= self._next_s else None
+
+    def stored(self, action: HealingAction) -> None:
+        """It is in the stream."""
+        self._failures = 0
+        if self._waiting and self._waiting[0] is action:
+            self._waiting.popleft()
+
+    def failed(self, now: float) -> None:
+        """The stream could not be written to: not before a while, longer each time."""
+        self._next_s = now + backoff_s(self._failures, FIRST_RETRY_S, LAST_RETRY_S)
+        self._failures += 1
+
 
 TICK_S = 0.1
 """Seconds between two looks at deadlines and at the living nodes."""

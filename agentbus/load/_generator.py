@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 from ..errors import AgentBusError
 from ._bottleneck import GeneratorStrain
-from ._cpu_usage import Strain
 from ._latency import Latencies
 from ._latency_timeline import Timeline
 from ._rates import Rate
+from ._samplers import Strain
 from ._schedule import as_fast_as_possible, by_schedule
 
 

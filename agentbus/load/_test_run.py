@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from ..agents._sender_base import TIMEOUT_S
-from ._broker_latency import Pings
 from ._generator import Generator
 from ._rates import Rate, shown
 from ._result import Found
+from ._samplers import Pings
 from ._targets import Target
 
 LEAD_S = 0.05

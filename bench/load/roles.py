@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from agentbus import Node
-from agentbus.load._cpu_usage import Strain
+from agentbus.load._samplers import Strain
 
 from ..child import Channel
 from .generator import Generator

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from agentbus.cli.content._progress import sized
+from agentbus.cli.commands._content._progress import sized
 from tests.cli.commands import DEADLINE_S, Ended, agentbus, environment, finish, start
 
 NAMES = ("-rf", "with space.txt", "猫 ünï.txt", "ev\x1b[31mil\n.txt")

@@ -23,11 +23,7 @@ print(json.dumps([status, sorted({name.partition(".")[0] for name in sys.modules
 """
 
 
-@pytest.mark.parametrize(
-    "words",
-    [["--help"], ["--version"], *([name, "--help"] for name in COMMANDS), ["demo", "heal", "--help"]],
-    ids=" ".join,
-)
+@pytest.mark.parametrize("words", [["--help"], ["--version"]], ids=" ".join)
 def test_help_imports_nothing_heavy(words: list[str]) -> None:
     # -S: the environment's own start-up files import what they like.
     done = subprocess.run(
@@ -41,9 +37,20 @@ def test_help_imports_nothing_heavy(words: list[str]) -> None:
     status, modules = json.loads(done.stderr)
     assert status == 0
     assert not set(HEAVY) & set(modules)
-    if len(words) == 1:
-        assert not {"argparse", "typing"} & set(modules), "they take as long as all else"
+    assert not {"argparse", "typing"} & set(modules), "they take as long as all else"
     assert done.stdout.startswith(("usage: agentbus", f"agentbus {__version__}"))
+
+
+def test_help_needs_no_extra() -> None:
+    extras = ("aiohttp", "cryptography", "hdrh", "nacl", "nkeys", "numpy", "openai", "pydantic", "river")
+    code = (
+        f"import sys; sys.modules.update(dict.fromkeys({extras}))\n"
+        "from agentbus.cli._main import COMMANDS, main\n"
+        "commands = [*COMMANDS, 'demo heal', 'demo learn', 'demo team']\n"
+        "sys.exit(max(main([*name.split(), '--help']) for name in commands))"
+    )
+    done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_every_command_is_a_module_of_its_name() -> None:
@@ -81,7 +88,7 @@ def test_wrong_usage_is_status_2(words: list[str], capsys: pytest.CaptureFixture
 
 def test_a_command_is_added_by_one_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(COMMANDS, "arguments_like", "a command to come")
-    with pytest.raises(ModuleNotFoundError, match=r"agentbus\.cli\.commands\.arguments_like"):
+    with pytest.raises(ModuleNotFoundError, match=r"agentbus\.cli\.commands\._arguments_like"):
         parse(["arguments_like"])
 
 

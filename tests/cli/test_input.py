@@ -14,7 +14,7 @@ from itertools import chain, islice, repeat
 
 import pytest
 
-from agentbus.cli._detect._scoring import BadInput, read
+from agentbus.cli.commands._detect import BadInput, read
 from agentbus.detection.tables._table_reader import MAX_LINE
 from tests.cli.commands import agentbus, finish, line, running, start
 

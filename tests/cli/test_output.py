@@ -13,7 +13,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, rpc
 from agentbus.cli import _output as output
 from agentbus.cli._error_output import report
-from agentbus.cli._proto._export import write_protos
+from agentbus.cli.commands._proto._export import write_protos
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security._keys import read_private
 from agentbus.transports.embedded._file_lock import make_private

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 from agentbus import Node
-from agentbus.cli._proto import _protoc as protoc
+from agentbus.cli._types import _protoc as protoc
 from agentbus.errors import AgentNotFound, ConfigurationError
 from tests.cli.commands import agentbus, environment
 from tests.cli.world import Thermostat

@@ -8,8 +8,8 @@ import pytest
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
-from agentbus.cli._proto._proto_text import proto_text
-from agentbus.cli._proto._protoc import describe
+from agentbus.cli._types._protoc import describe
+from agentbus.cli.commands._proto._proto_text import proto_text
 from agentbus.errors import ConfigurationError
 
 ROOT = Path(__file__).parents[2]

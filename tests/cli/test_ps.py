@@ -12,8 +12,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from agentbus import HandlerFailed, Node, Supervision
-from agentbus.cli._discovery_replies import read_services
-from agentbus.cli._ps._agent_table import duration
+from agentbus.cli._discovery import read_services
+from agentbus.cli.commands._ps import duration
 from agentbus.transports import open_transport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.cli.commands import DEADLINE_S, agentbus, end, environment, line, running

@@ -14,7 +14,7 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus.bidding._decision_history import KEPT, TOLD, Decisions, written
 from agentbus.cli._common_options import again
 from agentbus.cli._main import parse
-from agentbus.cli._why._job_decisions import read_decisions
+from agentbus.cli.commands._why._job_decisions import read_decisions
 from agentbus.conversations import Ask, Call, Model, Part, tool
 from agentbus.errors import NoBids, Refused
 from agentbus.ledger import Folder, Ledger

@@ -12,9 +12,8 @@ import pytest
 from pydantic import SecretStr
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.cli._why._cause_tree import Tree
-from agentbus.cli._why._chain_search import Chain
-from agentbus.cli._why._tree_output import rows
+from agentbus.cli.commands._why._cause_tree import Tree, rows
+from agentbus.cli.commands._why._chain_search import Chain
 from agentbus.conversations import Ask, Model, Part, Usage, tool
 from agentbus.runtime._cause_protocol import found, written
 from agentbus.testing import Simulation

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from agentbus.faults import Fault
 from agentbus.healing._codec import AgentStanding, HealingAction, from_belief, from_fault, to_action, to_belief
-from agentbus.healing._log_buffer import WAITING, Journal
 from agentbus.healing._model import Belief, Life, Record, Trouble
+from agentbus.healing._service import WAITING, Journal
 from agentbus.peers import Standing
 
 lives = st.builds(Life, st.text(max_size=9), st.text(max_size=9), st.integers(0, 2**63))

@@ -11,6 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from agentbus.faults import ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW
 from agentbus.healing import HealingConfig, Policy
+from agentbus.healing._action_failover import least_loaded, rendezvous
 from agentbus.healing._fault_knowledge import Knowledge
 from agentbus.healing._machine import REQUESTED, HealingMachine
 from agentbus.healing._model import (
@@ -31,7 +32,6 @@ from agentbus.healing._model import (
     Told,
     Trouble,
 )
-from agentbus.healing._placement import least_loaded, rendezvous
 from agentbus.healing._rate_limits import Limits
 from agentbus.peers import PeerId, Standing
 

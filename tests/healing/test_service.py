@@ -8,8 +8,8 @@ from agentbus import Agent, Context, PeerId, on
 from agentbus._subjects import type_token
 from agentbus.faults import FAILED, FALSE_ACCUSER, LYING, Fault
 from agentbus.healing import Healer, HealingConfig
+from agentbus.healing._action_failover import rendezvous
 from agentbus.healing._codec import HealingAction, PlanReply, PlanRequest, from_fault
-from agentbus.healing._placement import rendezvous
 from agentbus.membership import Membership, local
 from agentbus.messaging._serialization import full_name
 from agentbus.peers import Standing

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from agentbus import Node
-from agentbus.load._responders import Answerers
+from agentbus.load._targets import Answerers
 from agentbus.messaging._request_call import RequestCall
 from agentbus.messaging._serialization import Frame
 

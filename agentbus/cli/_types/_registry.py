@@ -13,14 +13,15 @@ from google.protobuf import descriptor_pb2, descriptor_pool, json_format, messag
 from google.protobuf.descriptor import Descriptor, FileDescriptor
 from google.protobuf.message import DecodeError, Message
 
+from agentbus.declared._message import declared
 from agentbus.errors import AgentNotFound, ConfigurationError, SchemaMismatch
 from agentbus.messaging._json_validation import with_strict_times
 
 from .._common_options import read_json
 from .._error_output import UsageError
 from .._user_imports import import_here
-from ._json_example import example
-from ._map_order import in_order
+from ._json_mapping import example, in_order
+from ._protoc import describe
 
 MAX_DEPTH = 64
 """Messages nested deeper than that are not read."""
@@ -49,11 +50,8 @@ class KnownTypes:
             file = getattr(module, "__dict__", {}).get("DESCRIPTOR")
             if isinstance(file, FileDescriptor):
                 self.add_file(file, descriptor_pool.Default())
-        if "agentbus.declared" in sys.modules:
-            from agentbus.declared._message import declared
-
-            for made in declared().values():
-                self.add_file(cast("FileDescriptor", made.DESCRIPTOR.file), descriptor_pool.Default())
+        for made in declared().values():
+            self.add_file(cast("FileDescriptor", made.DESCRIPTOR.file), descriptor_pool.Default())
 
     def add_own(self) -> None:
         """Makes all types known that agentbus itself sends."""
@@ -179,8 +177,6 @@ def load_types(modules: Sequence[str], descriptors: Sequence[str], protos: Seque
             raise AgentNotFound(f"no descriptor set {name!r}: {error.strerror}") from error
         known.add_set(content, repr(name))
     for folder in protos:
-        from .._proto._protoc import describe
-
         known.add_set(describe(Path(folder)), f"the .proto files in {folder!r}")
     return known
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
@@ -14,17 +13,13 @@ from agentbus._subjects import Subjects, check_name
 from agentbus.declared._codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.messaging._inbound_message import foreign_error
+from agentbus.runtime._identity_protocol import NodeIdentity
+from agentbus.runtime._node import Node
 
 from .._connection import Link, linked
-from .._discovery_census import Census
-from .._discovery_replies import Service, read_services
+from .._discovery import Census, Service, read_services
+from .._message_decoding import Seen
 from ._registry import KnownTypes
-
-if TYPE_CHECKING:
-    from agentbus.runtime._identity_protocol import NodeIdentity
-    from agentbus.runtime._node import Node
-
-    from .._tap._decoding import Seen
 
 ANSWER_S = 1.0
 """Seconds in which an agent must describe its types."""

@@ -8,9 +8,21 @@ of identities, free needs a node that is enrolled for the owner's name.
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from collections import Counter
+from typing import TYPE_CHECKING, Any
 
-from .._common_options import add_link
-from .._subcommands import Act, add_acts
+from agentbus._subjects import check_name
+
+from .. import _output as output
+from .._common_options import Act, add_acts, add_link, blocking
+from .._connection import a_node
+
+if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
+    from agentbus.conversations.budgets import BudgetInfo
+    from agentbus.conversations.budgets._model import Unit
+
+COLUMNS = ("BUDGET", "OWNER", "PER", "FOR", "LIMIT", "SPENT", "RESERVED", "UNIT", "BY")
+NUMBERS = ("LIMIT", "SPENT", "RESERVED")
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -28,30 +40,67 @@ def _ls_words(parser: ArgumentParser) -> None:
     add_link(parser)
 
 
-def _ls(arguments: Namespace) -> int:
-    import asyncio
-
-    from .._budget._accounts import ls
-
-    asyncio.run(ls(arguments))
-    return 0
-
-
 def _free_words(parser: ArgumentParser) -> None:
     parser.add_argument("name", metavar="BUDGET", help="the budget's name")
     add_link(parser)
 
 
-def _free(arguments: Namespace) -> int:
-    import asyncio
+async def ls(arguments: Namespace) -> None:
+    """All accounts, a line each."""
+    from agentbus.conversations import budgets
 
-    from .._budget._accounts import free
+    name = arguments.name if arguments.name == "*" else check_name(arguments.name, "budget")
+    async with a_node(arguments) as node:
+        found = await budgets.list_budgets(node, name)
+    told = [_as_json(info) for info in found]
+    if arguments.json:
+        for each in told:
+            output.record(each)
+        return
+    rows = [[*(str(each[column.lower()]) for column in COLUMNS[:-1]), ", ".join(each["by"])] for each in told]
+    output.table(COLUMNS, rows, NUMBERS)
 
-    asyncio.run(free(arguments))
-    return 0
+
+async def free(arguments: Namespace) -> None:
+    """Frees what ended processes had reserved, a line each."""
+    from agentbus.conversations import budgets
+    from agentbus.conversations.budgets._model import amount
+
+    async with a_node(arguments) as node:
+        freed = await budgets.free(node, check_name(arguments.name, "budget"))
+    for info, hold in freed:
+        unit: Unit = info.account.unit
+        told = {"budget": info.name, "owner": info.owner, "for": info.account.scope, "node": hold.node}
+        if arguments.json:
+            output.record({**told, "freed": amount(hold.reserved, unit), "unit": unit})
+        else:
+            output.line(f"{amount(hold.reserved, unit)} {unit} of node {hold.node} freed, for {info.owner}")
+    if not freed:
+        output.note(f"no ended process has reserved anything of the budget {arguments.name!r}")
+
+
+def _as_json(info: BudgetInfo) -> dict[str, Any]:
+    from agentbus.conversations.budgets._model import amount
+
+    account = info.account
+    limit, spent, reserved = (amount(a, account.unit) for a in (account.limit, account.spent, account.reserved))
+    held = Counter[str]()
+    for hold in account.holds:
+        held[hold.node] += hold.reserved
+    return {
+        "budget": info.name,
+        "owner": info.owner,
+        "per": info.per,
+        "for": account.scope,
+        "limit": limit,
+        "spent": spent,
+        "reserved": reserved,
+        "unit": account.unit,
+        "by": {node: amount(reserved, account.unit) for node, reserved in held.items()},
+    }
 
 
 ACTS = {
-    "ls": Act(summary="show what was spent and reserved, and by whom", configure=_ls_words, execute=_ls),
-    "free": Act(summary="give back what killed processes have reserved", configure=_free_words, execute=_free),
+    "ls": Act(summary="show what was spent and reserved, and by whom", configure=_ls_words, execute=blocking(ls)),
+    "free": Act(summary="give back what killed processes have reserved", configure=_free_words, execute=blocking(free)),
 }

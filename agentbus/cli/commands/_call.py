@@ -8,10 +8,29 @@ given; - reads it from standard input, up to 256 MiB. A streaming reply is print
 
 from __future__ import annotations
 
+import asyncio
+import json
 from argparse import ArgumentParser, Namespace
+from collections.abc import AsyncGenerator, AsyncIterable
+from contextlib import aclosing
+from functools import partial
 
-from .._common_options import add_link, add_types, seconds
+from agentbus.errors import DeadlineExceeded, Unauthorized
+from agentbus.messaging._call_registry import WITHOUT_FRAMES
+from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
+from agentbus.observability._terminal import json_text
+from agentbus.transports._interface import Headers
+
+from .. import _output as output
+from .._common_options import add_link, add_types, read_json, seconds
+from .._connection import Link
+from .._discovery import Endpoint
 from .._error_output import UsageError
+from .._framed_request import Asker, asker, parts_of
+from .._input import read_json_input
+from .._message_decoding import as_text
+from .._types._endpoint_lookup import endpoint_of, link_of
+from .._types._registry import KnownTypes, load_types
 
 TIMEOUT_S = 5.0
 
@@ -34,10 +53,6 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Asks, and prints the answer."""
-    import asyncio
-
-    from .._call._request import ask
-    from .._input import read_json_input
 
     agent, kind, text = _words(arguments)
     asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
@@ -52,3 +67,88 @@ def _words(arguments: Namespace) -> tuple[str, str, str]:
         raise UsageError(f"{len(words)} words: write agentbus call {form}, the JSON between single quotes")
     agent = "" if arguments.any else words.pop(0)
     return agent, words[0], words[1] if len(words) == 2 else "{}"
+
+
+async def ask(arguments: Namespace, agent: str, kind: str, text: str) -> None:
+    """Asks what the JSON text says, and prints the answer, or each of its parts when it comes. Raises what the agent
+    answered with, and what kept it from being asked."""
+    known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    way = _unsigned if arguments.identity is None else _signed
+    async with asker(arguments) as node, aclosing(way(node, arguments, known, agent, kind, text)) as answer:
+        async for value in answer:
+            # In a thread, so that a reader that pauses does not keep the connection from living on.
+            await asyncio.to_thread(_print, value, arguments.json)
+
+
+async def _unsigned(
+    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
+) -> AsyncGenerator[object]:
+    """The parts of the answer to a request without a signature; a whole answer is one."""
+    check = partial(known.parsed, text=text)  # raises for what is not of the type
+    endpoint = await endpoint_of(node, arguments, known, agent, kind, check)
+    if known.get(endpoint.request) is not None and endpoint.frames and known.reads_all(endpoint.reply):
+        try:
+            async with aclosing(_framed(node, arguments, known, agent, endpoint, text)) as parts:
+                async for part in parts:
+                    yield part
+            return
+        except Unauthorized as error:
+            if WITHOUT_FRAMES not in str(error):
+                raise  # else its node reads only signed frames, and its behavior may take requests without one
+    async with aclosing(_plain(link_of(node, arguments), arguments, endpoint, text)) as parts:
+        async for part in parts:
+            yield part
+
+
+async def _framed(
+    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, endpoint: Endpoint, text: str
+) -> AsyncGenerator[object]:
+    """The parts of the answer to a request in a frame, whose types are known."""
+    request, reply = known.parsed(endpoint.request, text), known.kind(endpoint.reply)
+    where = f"on {endpoint.subject!r}"
+    async with aclosing(parts_of(node, request, reply, agent, where, arguments.timeout)) as parts:
+        async for part in parts:
+            yield known.read(endpoint.reply, part.SerializeToString())
+
+
+async def _plain(link: Link, arguments: Namespace, endpoint: Endpoint, text: str) -> AsyncGenerator[object]:
+    """The parts of the answer to a request in JSON."""
+    body, headers = json.dumps(read_json(text)).encode(), {"Content-Type": JSON_CONTENT}
+    async with aclosing(link.answers(endpoint.subject, body, headers, idle_s=arguments.timeout)) as answers:
+        async for part in _in_order(answers):
+            shown = as_text(part)
+            yield {"bytes": part.hex()} if shown is None else shown
+
+
+async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGenerator[bytes]:
+    """The parts until the end of the answer. Raises `DeadlineExceeded` when one is missing, and the agent's error."""
+    got = 0
+    async for body, headers in answers:
+        if error := foreign_error(headers):
+            raise error
+        number, count = header(headers, PART), header(headers, PARTS)
+        if not (number or count):  # a whole answer
+            yield body
+            return
+        if (number or count) != str(got + bool(number)):
+            was = f"part {number}" if number else f"the end of {count} parts"
+            raise DeadlineExceeded(f"parts are missing: {was} came after part {got}: ask again")
+        if not number:
+            return
+        got += 1
+        yield body
+
+
+async def _signed(
+    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
+) -> AsyncGenerator[object]:
+    """The parts of the answer to a signed request; a whole answer is one."""
+    endpoint = await endpoint_of(node, arguments, known, agent, kind, partial(known.parsed, text=text))
+    async with aclosing(_framed(node, arguments, known, agent, endpoint, text)) as parts:
+        async for part in parts:
+            yield part
+
+
+def _print(value: object, as_json: bool) -> None:
+    indent = 2 if output.on_terminal() and not as_json else None
+    output.line(json_text(value, indent=indent, ensure_ascii=as_json))

@@ -7,10 +7,36 @@ In a realm of identities all of this needs the role operator.
 
 from __future__ import annotations
 
+import asyncio
 from argparse import ArgumentParser, Namespace
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
 
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from agentbus.declared._codec import DescribeTypes, TypeDescriptions
+from agentbus.errors import AgentBusError
+from agentbus.messaging._dead_letters import DeadLetter
+from agentbus.messaging._inbound_message import is_json
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+
+from .. import _output as output
 from .._common_options import add_link, add_types, count
-from .._error_output import UsageError
+from .._connection import START_S, own_name
+from .._error_output import UsageError, printable
+from .._message_decoding import Seen, fields_of, open_body, type_in
+from .._types._endpoint_lookup import link_of
+from .._types._registry import KnownTypes, load_types
+from .._types._type_descriptions import ANSWER_S, described_by, search_type
+
+COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
+PAGE = 256
+"""Letters that are read at once: they hold their events."""
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -27,9 +53,6 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Asks, and prints."""
-    import asyncio
-
-    from .._dead import _dead_letters as dead_letters
 
     what, numbers = arguments.what, arguments.numbers
     if what == "ls" and numbers:
@@ -42,5 +65,141 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--all goes with retry and drop")
     if arguments.durable and what != "retry":
         raise UsageError("--durable goes with retry: agentbus dead retry N --durable NAME")
-    asyncio.run(getattr(dead_letters, what)(arguments))
+    asyncio.run({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
     return 0
+
+
+async def ls(arguments: Namespace) -> None:
+    """All letters, a line each."""
+    async with _node(arguments) as node:
+        rows: list[list[str]] = []
+        async for letter in _letters(node):
+            if arguments.json:
+                output.record(_as_json(letter))
+                continue
+            durable = letter.consumer.partition("--")[0]
+            at = f"{datetime.fromtimestamp(letter.time_s, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
+            kind = type_in(letter.subject)
+            rows.append(
+                [str(letter.number), at, durable, kind, letter.behavior, str(letter.attempts), printable(letter.reason)]
+            )
+    if not arguments.json:
+        output.table(COLUMNS, rows, ("N", "ATTEMPTS"))
+
+
+async def show(arguments: Namespace) -> None:
+    """One letter, and the message in it."""
+    known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    known.add_well_known()
+    async with _node(arguments) as node:
+        letter = await node.dead_letters.show(arguments.numbers[0])
+        kind = type_in(letter.subject)
+        if kind and known.get(kind) is None:
+            await _learn_type(node, arguments, kind, known)
+    known.add_own()
+    look = None
+    if arguments.identity is not None:
+        from .._frame_signatures import Onlooker
+
+        look = partial(Onlooker(arguments.identity).look, at_s=letter.time_s)
+    seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
+    told = {**_as_json(letter), "messages": seen}
+    if arguments.json:
+        output.record(told)
+        return
+    for name, value in told.items():
+        if name != "messages" and value not in ("", {}):
+            output.line(f"{name:<9} {printable(str(value))}")
+    for message in seen:
+        output.line(output.compact(message.get("message", message)))
+        if "unknown_fields" in message:
+            output.line(f"fields that do not fit the type: {output.compact(message['unknown_fields'])}")
+    if known.get(kind) is None and any("note" in message for message in seen):
+        output.note(f"No running agent knows the type {kind}. To see field names, give --import MODULE.")
+
+
+async def _learn_type(node: Node, arguments: Namespace, kind: str, known: KnownTypes) -> None:
+    """Add the type to `known` if a running agent can describe it. The letter is shown in any case."""
+    link = link_of(node, arguments)
+
+    async def ask(agent: str) -> FileDescriptorSet:
+        if arguments.identity is None:
+            return await described_by(link, arguments.realm, agent, [kind])
+        return (await node.request(DescribeTypes(types=[kind]), TypeDescriptions, to=agent, timeout_s=ANSWER_S)).files
+
+    with suppress(AgentBusError):
+        if found := await search_type(link, arguments.realm, kind, ask):
+            known.add_set(found, f"the description of {kind}")
+
+
+def _described(seen: Seen, known: KnownTypes) -> dict[str, Any]:
+    """The message for JSON. Values that the present type does not read are added by number."""
+    described = seen.as_json()
+    kind = known.get(seen.type)
+    if kind is not None and not seen.note and not is_json(seen.headers):
+        numbers = {field.field_number for field in UnknownFieldSet(kind.FromString(seen.body))}
+        if unknown := [field for field in fields_of(seen.body) or () if field[0] in numbers]:
+            described["unknown_fields"] = unknown
+    return described
+
+
+async def retry(arguments: Namespace) -> None:
+    """Gives letters back."""
+    async with _node(arguments) as node:
+        for number in await _numbers(node, arguments):
+            await node.dead_letters.retry(number, durable=arguments.durable)
+            _done(arguments, number, "given back")
+
+
+async def drop(arguments: Namespace) -> None:
+    """Deletes letters."""
+    async with _node(arguments) as node:
+        for number in await _numbers(node, arguments):
+            await node.dead_letters.drop(number)
+            _done(arguments, number, "dropped")
+
+
+@asynccontextmanager
+async def _node(arguments: Namespace) -> AsyncGenerator[Node]:
+    logs.configure("error")
+    realm = None if arguments.identity else arguments.realm
+    name = None if arguments.identity else own_name()
+    node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)
+    await node.start(timeout_s=START_S)
+    try:
+        yield node
+    finally:
+        await node.stop()
+
+
+async def _letters(node: Node) -> AsyncIterator[DeadLetter]:
+    after = 0
+    while page := await node.dead_letters.ls(after=after, at_most=PAGE):
+        for letter in page:
+            yield letter
+        after = page[-1].number
+
+
+async def _numbers(node: Node, arguments: Namespace) -> list[int]:
+    return [letter.number async for letter in _letters(node)] if arguments.all else arguments.numbers
+
+
+def _done(arguments: Namespace, number: int, outcome: str) -> None:
+    if arguments.json:
+        output.record({"number": number, "outcome": outcome})
+    else:
+        output.line(f"{number} {outcome}")
+
+
+def _as_json(letter: DeadLetter) -> dict[str, Any]:
+    return {
+        "number": letter.number,
+        "time": datetime.fromtimestamp(letter.time_s, UTC).isoformat(),
+        "durable": letter.consumer.partition("--")[0],
+        "behavior": letter.behavior,
+        "attempts": letter.attempts,
+        "reason": letter.reason,
+        "subject": letter.subject,
+        "sequence": letter.sequence,
+        "headers": dict(letter.headers),
+    }

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
+from importlib.util import find_spec
 
 from agentbus.demos import NUMPY
 from agentbus.demos.shuttle._options import add_options, check
@@ -34,7 +35,6 @@ def execute(arguments: Namespace) -> int:
 
 def accept(arguments: Namespace, check: Callable[[Namespace], None]) -> None:
     """Raises `UsageError` when the options make no sense, or something is not installed."""
-    from importlib.util import find_spec
 
     try:
         check(arguments)

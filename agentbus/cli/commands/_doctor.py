@@ -6,10 +6,30 @@ checks the servers' permissions, exports and configuration. The exit status is 1
 
 from __future__ import annotations
 
+import asyncio
+import json
+import re
 from argparse import ArgumentParser, Namespace
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
+from time import time
+from typing import Any
+
+from agentbus import __version__
+from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
+from agentbus.messaging._dead_letter_expiry import removal_command, set_by_older_node
+from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
+from agentbus.observability import _log_setup as logs
+from agentbus.observability._terminal import shell_command
+from agentbus.transports._stream_specs import StreamLimits, StreamSpec
+from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
 
 from .._common_options import add_link, seconds
+from .._connection import Link, linked, own_name
+from .._discovery import Census, read_services
+from .._error_output import UsageError, printable
+from .._output import line, note, record
 
 TIMEOUT_S = 2.0
 
@@ -31,8 +51,134 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Run the checks and print the findings."""
-    import asyncio
-
-    from .._doctor import diagnose
 
     return asyncio.run(diagnose(arguments))
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """Something that a realm lacks. The kinds are permissions, exports, server, stream and node."""
+
+    kind: str
+    problem: str
+    remedy: str
+
+
+async def diagnose(arguments: Namespace) -> int:
+    """Print all findings, and return the exit status."""
+    if arguments.folder and arguments.link:
+        raise UsageError("DIR names the servers and the realm. Leave out --url, --realm and --identity.")
+    findings = _check_folder(arguments.folder, arguments.timeout) if arguments.folder else _check_link(arguments)
+    count = 0
+    async for finding in findings:
+        count += 1
+        if arguments.json:
+            record(asdict(finding))
+        else:
+            line(f"{finding.kind}: {printable(finding.problem)}")
+            line(f"  remedy: {finding.remedy}")
+    if not count:
+        note(f"The checks found nothing that agentbus {__version__} lacks.")
+    return 1 if count else 0
+
+
+async def _check_link(arguments: Namespace) -> AsyncIterator[Finding]:
+    realm = arguments.realm
+    specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
+    starter = "a node of this version that uses durable events"
+    if arguments.identity is not None:
+        note("Permissions, exports and servers are checked only with the realm's folder: agentbus doctor DIR")
+        starter = "the enroller of this version"
+    async with linked(arguments.url, realm, arguments.identity) as link:
+        async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False):
+            yield finding
+        async for finding in _check_nodes(link, realm, arguments.timeout):
+            yield finding
+
+
+async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding]:
+    from agentbus.security.enroller._stream_specs import stream_specs
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._server_updates import OPERATOR_NODE, connect_as, server_drift
+
+    logs.configure("error")
+    if not (folder / "realm.json").exists() and (folder / "realm" / "realm.json").exists():
+        folder /= "realm"  # the data folder of `agentbus server --secure`
+    realm, now_s = RealmFolder(folder), int(time())
+    name = realm.public.realm
+    push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
+    for kind, problem, remedy in await server_drift(realm, now_s, timeout_s):
+        yield Finding(kind, problem, remedy or push)
+    specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        link = Link(transport, f"{OPERATOR_NODE}.{own_name()}", name)
+        async for finding in _check_streams(
+            link, name, specs, "the enroller of this version", timeout_s, required=True
+        ):
+            yield finding
+        async for finding in _check_nodes(link, name, timeout_s):
+            yield finding
+
+
+async def _check_streams(
+    link: Link, realm: str, specs: Sequence[StreamSpec], starter: str, timeout_s: float, *, required: bool
+) -> AsyncIterator[Finding]:
+    """Compare streams with their specs. `starter` is the program that creates and updates the streams."""
+    start = f"Start or restart {starter}."
+    configs: dict[str, dict[str, Any]] = {}
+    for spec in specs:
+        subject = f"$JS.API.STREAM.INFO.{spec.name}"
+        try:
+            answer = json.loads((await link.ask(subject, b"", None, timeout_s=timeout_s))[0])
+        except NoResponders:
+            problem = "JetStream does not answer, so durable events and buckets cannot work."
+            yield Finding("server", problem, "Enable JetStream for this account, and restart the server.")
+            return
+        except (Unauthorized, DeadlineExceeded):
+            yield _not_permitted(f"Stream {spec.name}", subject, realm_folder=required)
+            continue
+        if "config" in answer:
+            configs[spec.name] = answer["config"]
+            if changes := sorted(needed_changes(spec, answer["config"]).keys() - {"max_age", "metadata"}):
+                yield Finding("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
+        elif answer["error"].get("err_code") != STREAM_MISSING:
+            problem = f"Stream {spec.name} is not available: {answer['error'].get('description')}."
+            yield Finding("server", problem, "Check that the servers run, and read their logs.")
+        elif required:
+            yield Finding("stream", f"Stream {spec.name} does not exist.", start)
+    log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
+    log_s, dead_s = (configs.get(stream, {}).get("max_age", 0) / 1e9 for stream in (log, dead))
+    if dead_s:
+        remedy = start if set_by_older_node(dead_s, log_s) else f"Run: {removal_command(dead)}"
+        yield Finding("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
+
+
+async def _check_nodes(link: Link, realm: str, timeout_s: float) -> AsyncIterator[Finding]:
+    """Find nodes of an older version. Only nodes that host an agent answer."""
+    try:
+        answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census())
+    except Unauthorized:
+        yield _not_permitted("The versions of the nodes", "$SRV.PING", realm_folder=False)
+        return
+    services = list(read_services(answers, ()))
+    agents = [each for each in services if (each.framework, each.realm) == ("agentbus", realm)]
+    nodes = sorted({(each.node, each.framework_version) for each in agents})
+    if not nodes:  # otherwise a mistyped realm would look healthy
+        others = sorted({each.realm for each in services if each.framework == "agentbus"})
+        elsewhere = f" Agents run in these realms: {', '.join(others)}." if others else ""
+        note(f"No agent of the realm {realm} answered, so no node was checked.{elsewhere}")
+    for node, version in nodes:
+        if _numbers(version) < _numbers(__version__):
+            runs = f"agentbus {version}" if version else "a version of agentbus before 0.2.0"
+            yield Finding("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
+
+
+def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Finding:
+    problem = f"{what} could not be checked, because a request to {subject} was refused or got no answer."
+    if realm_folder:
+        return Finding("permissions", problem, "Fix the findings above, and run this command again.")
+    return Finding("permissions", problem, "Run this command as an operator, or as a user that may publish there.")
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d{1,9}", version)[:3]]

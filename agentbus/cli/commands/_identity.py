@@ -7,19 +7,25 @@ demands what the realm's settings say: --join-key, --voucher, or a --token. A pu
 
 from __future__ import annotations
 
+import asyncio
 from argparse import ArgumentParser, Namespace
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
+from time import time
 from typing import TYPE_CHECKING, Any
 
-from .._common_options import whole_seconds
+from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+
+from .._common_options import Act, add_acts, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
-from .._realm._realm_sync import pushed, take_over
-from .._subcommands import Act, add_acts, tell
+from ._realm._realm_sync import pushed, take_over
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from agentbus.security._credentials import Credentials
     from agentbus.security._keys import KeyPair
     from agentbus.security.realm._folder import RealmFolder
@@ -91,7 +97,6 @@ def _show(arguments: Namespace) -> int:
 
 def described(held: Credentials) -> dict[str, Any]:
     """Who an identity is, for the user."""
-    from datetime import UTC, datetime
 
     enrolled = held.enrolled
     return {
@@ -109,7 +114,6 @@ def described(held: Credentials) -> dict[str, Any]:
 
 def _vote(held: Credentials) -> str:
     """Whether it has a vote, by the voter set in its file; empty when it is in none yet."""
-    from agentbus.errors import Unauthorized
     from agentbus.security.electorate import Electorate
 
     try:
@@ -179,7 +183,6 @@ def _vouch_words(parser: ArgumentParser) -> None:
 
 
 def _vouch(arguments: Namespace) -> int:
-    from time import time
 
     from agentbus.security._credentials import Credentials
     from agentbus.security.admission import vouch
@@ -233,7 +236,6 @@ def _enroll_words(parser: ArgumentParser) -> None:
 
 
 def _enroll(arguments: Namespace) -> int:
-    from time import time
 
     from agentbus.security._keys import KeyPair
 
@@ -305,11 +307,7 @@ def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
 
 def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[[], None]) -> Credentials:
     """The identity that an enroller has issued. `keep` is called before it is asked."""
-    import asyncio
-    from time import time
 
-    from agentbus.observability import _log_setup as logs
-    from agentbus.runtime._node import Node
     from agentbus.security._credentials import Credentials, read_secret
     from agentbus.security._enrolment_renewal import Showing, join
     from agentbus.security._identity import Identity
@@ -338,13 +336,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
 
 
 def _rotate(arguments: Namespace) -> int:
-    import asyncio
-    from contextlib import suppress
-    from time import time
 
-    from agentbus.errors import DeadlineExceeded
-    from agentbus.observability import _log_setup as logs
-    from agentbus.runtime._node import Node
     from agentbus.security._credentials import Credentials
     from agentbus.security._enrolment_renewal import renewed
     from agentbus.security._identity import Identity
@@ -375,7 +367,6 @@ def _revoke_words(parser: ArgumentParser) -> None:
 
 
 def _revoke(arguments: Namespace) -> int:
-    from time import time
 
     from agentbus.security._credentials import Credentials
     from agentbus.security.realm._folder import RealmFolder
@@ -402,7 +393,6 @@ def _revoke(arguments: Namespace) -> int:
 
 def _keys_of(realm: RealmFolder, who: str) -> list[str]:
     """The public key that was named, or all those of the node. Raises `ConfigurationError`."""
-    from agentbus.errors import ConfigurationError
     from agentbus.security._keys import Kind, key_of, public_nkey
     from agentbus.security.realm._registry_file import read_books
 

@@ -7,10 +7,21 @@ coordinator is at work.
 
 from __future__ import annotations
 
+import json
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
+from typing import TYPE_CHECKING, Any
 
-from .._common_options import add_link
-from .._subcommands import Act, add_acts
+from agentbus.errors import ConfigurationError
+
+from .. import _output as output
+from .._common_options import Act, add_acts, add_link, blocking
+from .._connection import a_node
+
+if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
+    from agentbus.learning import SavedRun
+
+SETTINGS = ("rule", "server", "sample", "privacy")
+COLUMNS = ("NAME", "STATE", "ROUND", "EPSILON", *(name.upper() for name in SETTINGS), "PLAN")
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -44,25 +55,64 @@ def _configure_drop(parser: ArgumentParser) -> None:
     _configure_ls(parser)
 
 
-def _ls(arguments: Namespace) -> int:
-    import asyncio
+async def ls(arguments: Namespace) -> None:
+    """Print one line for each saved run."""
+    from agentbus.learning import list_runs
 
-    from .._learning import ls
+    async with a_node(arguments) as node:
+        runs = await list_runs(node)
+    records = [_record(run, arguments.delta) for run in runs]
+    if arguments.json:
+        for record in records:
+            output.record(record)
+    else:
+        output.table(COLUMNS, [_row(record) for record in records], ("ROUND", "EPSILON"))
 
-    asyncio.run(ls(arguments))
-    return 0
+
+async def drop(arguments: Namespace) -> None:
+    """Give up a run, and print the epsilon that it has spent."""
+    from agentbus.learning import drop_run
+
+    async with a_node(arguments) as node:
+        run = await drop_run(node, arguments.name)
+    record = _record(run, arguments.delta)
+    if arguments.json:
+        output.record(record)
+    else:
+        spent = f"Its epsilon is {_shown(record['epsilon'])} at delta {arguments.delta:g}."
+        output.line(f"Dropped the run of {run.name!r} after round {run.round}. {spent}")
 
 
-def _drop(arguments: Namespace) -> int:
-    import asyncio
+def _record(run: SavedRun, delta: float) -> dict[str, Any]:
+    try:
+        epsilon = run.epsilon(delta)
+    except ConfigurationError as error:  # the extra `privacy` is missing
+        output.note(f"The epsilon of {run.name!r} is unknown: {error}")
+        epsilon = None
+    return {
+        "name": run.name,
+        "state": run.state,
+        "round": run.round,
+        "epsilon": epsilon,
+        "delta": delta,
+        "settings": dict(run.settings),
+        "plan": json.loads(run.plan) if run.plan else None,
+    }
 
-    from .._learning import drop
 
-    asyncio.run(drop(arguments))
-    return 0
+def _row(record: dict[str, Any]) -> list[str]:
+    settings = [str(record["settings"].get(name) or "") for name in SETTINGS]
+    plan = output.compact(record["plan"]) if record["plan"] else ""
+    return [record["name"], record["state"], str(record["round"]), _shown(record["epsilon"]), *settings, plan]
+
+
+def _shown(epsilon: float | None) -> str:
+    return "unknown" if epsilon is None else f"{epsilon:.4g}"
 
 
 ACTS = {
-    "ls": Act(summary="list the saved runs", configure=_configure_ls, execute=_ls),
-    "drop": Act(summary="give up a saved run, and report its epsilon", configure=_configure_drop, execute=_drop),
+    "ls": Act(summary="list the saved runs", configure=_configure_ls, execute=blocking(ls)),
+    "drop": Act(
+        summary="give up a saved run, and report its epsilon", configure=_configure_drop, execute=blocking(drop)
+    ),
 }

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from agentbus.observability._terminal import shell_word
 
+from .. import _output as output
 from .._error_output import UsageError
 
 PROJECT = Path(__file__).parents[1] / "project"
@@ -20,7 +21,6 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Writes the files, and says how to go on."""
-    from .. import _output as output
 
     folder: Path = arguments.folder
     try:

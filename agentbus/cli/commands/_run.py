@@ -7,15 +7,24 @@ takes KEY, NAME.KEY=VALUE for the agent of that name.
 
 from __future__ import annotations
 
+import inspect
+import json
 from argparse import ArgumentParser, Namespace
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from agentbus._subjects import check_name
+from agentbus.agents._agent import Agent, default_name
+from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import host, on_best_loop
 
 from .._common_options import add_link, seconds
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from agentbus.agents._agent import Agent
+from .._error_output import UsageError
+from .._output import record
+from .._user_imports import check_here, import_here, module_of
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}
@@ -49,10 +58,6 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Makes the agents and hosts them."""
-    from agentbus.observability import _log_setup as logs
-    from agentbus.runtime._run import on_best_loop
-
-    from .._run._agent_specs import make_agents
 
     form = FORMATS[arguments.log_format]
     logs.configure(arguments.log_level, json=True if form is None and arguments.json else form)
@@ -62,10 +67,6 @@ def execute(arguments: Namespace) -> int:
 
 
 async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
-    from agentbus.runtime._node import Node
-    from agentbus.runtime._run import host
-
-    from .._output import record
 
     node = Node(
         arguments.url,
@@ -81,3 +82,154 @@ async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
             record({"node": node.name, "realm": node.subjects.realm, "agents": list(node.cells)})
 
     await host(node, started)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setting:
+    """One ``--set``. `agent`: for that agent only; empty for all that take `key`."""
+
+    agent: str
+    key: str
+    value: Any
+    word: str
+
+
+def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[str]) -> dict[str, Agent]:
+    """The agents by name; the name is empty for one that takes its node's.
+
+    Args:
+        words: ``[NAME=]MODULE:AGENT`` each.
+        names: for those without a name of their own, in order.
+        settings: ``[NAME.]KEY=VALUE`` each.
+
+    Raises:
+        UsageError: a word is malformed, a constructor argument is missing, or nobody takes one that was given.
+        AgentNotFound: a module that does not import, or has no such agent.
+        AgentExists: two agents of one name.
+        SubjectError: a name that can't be one.
+        ConfigurationError: a constructor raised.
+    """
+    found = [_find(word) for word in words]
+    named = _named(found, names)
+    given = [_setting(word, named) for word in settings]
+    used: set[str] = set()
+    agents = {name: _make(name, target, given, used) for name, target in named.items()}
+    for setting in given:
+        if setting.word not in used:
+            takes = "; ".join(f"{name} takes {_listed(_parameters(target))}" for name, target in named.items())
+            raise UsageError(f"--set {setting.word}: no agent here takes {setting.key!r} ({takes})")
+    return agents
+
+
+def find_agent(target: str) -> type[Agent] | Agent:
+    """What ``MODULE:AGENT`` names. Raises `UsageError` and `AgentNotFound`."""
+    module_name, colon, attribute = target.partition(":")
+    if not colon:
+        hint = f"{module_of(module_name)}:AGENT" if module_name else "MODULE:AGENT"
+        raise UsageError(f"{target!r} names no agent: write {hint}, as in examples.climate:Thermostat")
+    if module_name != (meant_name := module_of(module_name)):
+        raise AgentNotFound(f"{module_name!r} is a file: write the module's name, {f'{meant_name}:{attribute}'!r}")
+    module = import_here(module_name)
+    there = _agents_in(vars(module))
+    value: object = module
+    for part in attribute.split("."):
+        if not part or not hasattr(value, part):
+            check_here(module)
+            hint = meant(attribute, there).replace("'", f"'{module_name}:", 1)
+            raise AgentNotFound(f"module {module_name!r} has no {attribute!r}; its agents: {_listed(there)}{hint}")
+        value = getattr(value, part)
+    if isinstance(value, Agent) or (isinstance(value, type) and issubclass(value, Agent) and value is not Agent):
+        return value
+    what = f"the class {value.__name__}" if isinstance(value, type) else f"of type {type(value).__name__}"
+    raise AgentNotFound(
+        f"{target} is {what}, not an agent: name a subclass of agentbus.Agent or an instance; "
+        f"agents in {module_name!r}: {_listed(there)}"
+    )
+
+
+def _find(word: str) -> tuple[str, type[Agent] | Agent]:
+    name, _, target = word.rpartition("=")
+    return name and check_name(name, "agent"), find_agent(target)
+
+
+def _named(found: Sequence[tuple[str, type[Agent] | Agent]], names: Sequence[str]) -> dict[str, type[Agent] | Agent]:
+    waiting = [check_name(name, "agent") for name in names]
+    nameless = sum(not name for name, _ in found)
+    if len(waiting) > nameless:
+        raise UsageError(f"{len(waiting)} --name for {nameless} agents without a name: give one for each, in order")
+    named: dict[str, type[Agent] | Agent] = {}
+    for own, target in found:
+        kind = target if isinstance(target, type) else type(target)
+        name = own or (waiting.pop(0) if waiting else "" if kind.named_after_node else default_name(kind))
+        if name in named:
+            called = repr(name) if name else "after their node"
+            raise AgentExists(f"two agents are called {called}: write NAME=MODULE:AGENT, or give --name for each")
+        named[name] = target
+    return named
+
+
+def _setting(word: str, named: Mapping[str, object]) -> Setting:
+    key, equals, text = word.partition("=")
+    agent, dot, own = key.rpartition(".")
+    if not equals or not own.isidentifier() or (dot and not agent):
+        raise UsageError(f"--set {word}: write KEY=VALUE or NAME.KEY=VALUE")
+    if agent and agent not in named:
+        raise UsageError(f"--set {word}: no agent {agent!r} here, but {_listed(named)}")
+    try:
+        value: Any = json.loads(text)
+    except (ValueError, RecursionError):
+        value = text
+    return Setting(agent=agent, key=own, value=value, word=word)
+
+
+def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used: set[str]) -> Agent:
+    if isinstance(target, Agent):
+        for setting in given:
+            if setting.agent == name:
+                raise UsageError(f"--set {setting.word}: agent {name!r} is made already: name its class instead")
+        return target
+    parameters = _parameters(target)
+    takes_any = any(p.kind is p.VAR_KEYWORD for p in parameters.values())
+    # First those for all, so that those for this agent win.
+    meant = [s for s in given if not s.agent and s.key in parameters] + [s for s in given if s.agent == name]
+    for setting in meant:
+        if setting.key not in parameters and not takes_any:
+            raise UsageError(f"--set {setting.word}: {target.__name__} takes {_listed(parameters)}")
+        used.add(setting.word)
+    values = {setting.key: setting.value for setting in meant}
+    missing = [key for key, p in parameters.items() if _required(p) and key not in values]
+    if missing:
+        remedy = " ".join(f"--set {key}=VALUE" for key in missing)
+        raise UsageError(f"{target.__name__} needs {', '.join(missing)}: give {remedy}")
+    try:
+        return target(**values)
+    except AgentBusError:
+        raise
+    except Exception as error:
+        called = ", ".join(f"{key}={value!r}" for key, value in values.items())
+        raise ConfigurationError(f"{target.__name__}({called}) raised {type(error).__name__}: {error}") from error
+
+
+def _parameters(target: type[Agent] | Agent) -> dict[str, inspect.Parameter]:
+    """What the constructor takes by name. `Agent.__new__` takes anything, so ``__init__`` is asked."""
+    kind = target if isinstance(target, type) else type(target)
+    if kind.__init__ is object.__init__:
+        return {}
+    listed = list(inspect.signature(kind.__init__).parameters.values())[1:]
+    return {p.name: p for p in listed if p.kind is not p.VAR_POSITIONAL}
+
+
+def _required(parameter: inspect.Parameter) -> bool:
+    return parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD
+
+
+def _agents_in(members: Mapping[str, object]) -> list[str]:
+    return sorted(
+        name
+        for name, value in members.items()
+        if isinstance(value, Agent) or (isinstance(value, type) and issubclass(value, Agent) and value is not Agent)
+    )
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(names) or "none"

@@ -6,20 +6,36 @@ stand in credentials.json in that folder. The password is printed with --show-cr
 
 from __future__ import annotations
 
+import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from time import time
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
-from .._common_options import count, duration, port
+from agentbus.errors import ServerFailed
+from agentbus.observability import _log_setup as logs
+from agentbus.observability._terminal import shell_word
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import until_stopped
+from agentbus.transports.embedded._config import ServerOptions, render, server_folder
+from agentbus.transports.embedded._foreground_server import ForegroundServer, serve
+from agentbus.transports.embedded._server_guardian import free_port, listen_once
+
+from .. import _output as output
+from .._common_options import count, duration, port, tell
 from .._error_output import UsageError
-from .._realm._init_options import add_founding, given
+from .._output import note
+from ._realm._init_options import add_founding, check_founded, demands_of, files_of, given, layout_of
 
 if TYPE_CHECKING:
-    from agentbus.transports.embedded._config import ServerOptions
-    from agentbus.transports.embedded._foreground_server import ForegroundServer
+    from agentbus.security.realm._folder import RealmFolder
 
 LOOPBACK = ("127.", "::1", "localhost")
 SETTLED = "as of agentbus realm init; a realm that is there already stays as it is"
+SOON = timedelta(days=30)
+"""Less than that left of a certificate is told."""
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -63,17 +79,12 @@ def _interval(text: str) -> str:
 
 def execute(arguments: Namespace) -> int:
     """Runs the server, or prints its configuration."""
-    from agentbus.transports.embedded._config import render, server_folder
-
-    from .. import _output as output
 
     if arguments.origin and arguments.websocket is None:
         raise UsageError("--origin is for a websocket: add --websocket PORT")
     if arguments.websocket is not None and not arguments.config_only:
         arguments.websocket = _free(arguments.websocket)
     if arguments.secure:
-        from .._server._secure_server import serve_secure
-
         return serve_secure(arguments)
     if words := given(arguments):
         raise UsageError(f"{', '.join(words)}: for a realm, which --secure makes")
@@ -86,15 +97,12 @@ def execute(arguments: Namespace) -> int:
         else:
             output.line(config.rstrip())
         return 0
-    import asyncio
 
     return asyncio.run(_serve(arguments, folder, options))
 
 
 def _free(websocket: int) -> int:
     """The websocket's port, which nobody uses; one of its own for 0. Raises `ServerFailed`."""
-    from agentbus.errors import ServerFailed
-    from agentbus.transports.embedded._server_guardian import free_port, listen_once
 
     try:
         return listen_once("127.0.0.1", websocket) if websocket else free_port("127.0.0.1", 0)
@@ -104,7 +112,6 @@ def _free(websocket: int) -> int:
 
 
 def _options(arguments: Namespace) -> ServerOptions:
-    from agentbus.transports.embedded._config import ServerOptions
 
     given = {name: getattr(arguments, name) for name in ("max_payload", "sync_interval", "monitor_port")}
     given |= {"websocket_port": arguments.websocket, "websocket_origins": tuple(arguments.origin)}
@@ -112,8 +119,6 @@ def _options(arguments: Namespace) -> ServerOptions:
 
 
 async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> int:
-    from agentbus.runtime._run import until_stopped
-    from agentbus.transports.embedded._foreground_server import serve
 
     async with serve(folder, host=arguments.host, port=arguments.port, options=options) as server:
         _tell(arguments, server)
@@ -122,9 +127,6 @@ async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> 
 
 
 def _tell(arguments: Namespace, server: ForegroundServer) -> None:
-    from agentbus.transports.embedded._config import server_folder
-
-    from .. import _output as output
 
     address = server.address
     told: dict[str, Any] = {
@@ -151,3 +153,73 @@ def _tell(arguments: Namespace, server: ForegroundServer) -> None:
             output.line(f"{name.replace('_', ' '):<16}{value}")
     if not arguments.host.startswith(LOOPBACK):
         output.note(f"warning: {arguments.host} can be reached from other machines, and passwords travel in the clear")
+
+
+def serve_secure(arguments: Namespace) -> int:
+    """Makes a realm where there is none, and runs its server until SIGTERM or Ctrl-C."""
+    if arguments.config_only or arguments.show_credentials:
+        raise UsageError("--secure knows no password: its configuration is a file in the realm that it makes")
+
+    folder = arguments.data or server_folder("secure")
+    asyncio.run(_serve_realm(arguments, _realm(arguments, folder)))
+    return 0
+
+
+def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
+    from agentbus.security.realm._creation import create
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._server_config import ServerLimits
+    from agentbus.security.realm._state import REALM
+
+    where = folder / "realm"
+    if (where / REALM).exists():
+        realm = RealmFolder(where)
+        check_founded(arguments, realm)
+        return realm
+    host = arguments.host
+    limits = ServerLimits() if arguments.max_payload is None else ServerLimits(payload=arguments.max_payload)
+    return create(
+        where,
+        layout_of(arguments),
+        now_s=int(time()),
+        hosts=["127.0.0.1" if host in ("0.0.0.0", "::") else host],
+        port=arguments.port or free_port(host, 0),
+        listen=host,
+        limits=limits,
+        admission=demands_of(arguments),
+    )
+
+
+def _warn(realm: RealmFolder) -> None:
+    """Says so when the server's certificate ends soon: then nobody connects any more."""
+    from agentbus.security.realm._certificates import end_of
+
+    left = end_of(realm.certificate) - datetime.now(UTC)
+    if left < SOON:
+        folder = shell_word(realm.folder)
+        note(f"warning: the server's certificate ends in {left.days} days: agentbus realm renew {folder}")
+
+
+async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
+    from agentbus.security._identity import Identity
+    from agentbus.security.enroller._service import Enroller
+    from agentbus.security.realm._folder import ENROLLER
+    from agentbus.security.realm._server_process import serve_realm
+
+    logs.configure("warning")
+
+    async def run() -> None:
+        async with serve_realm(
+            realm, now_s=int(time()), websocket_port=arguments.websocket, websocket_origins=arguments.origin
+        ) as server:
+            identity = Identity.load(realm.enroller / ENROLLER)
+            async with Node(identity=identity, agents={"enroller": Enroller(realm.enroller)}):
+                told = {**files_of(realm), "pid": server.pid}
+                if arguments.websocket is not None:
+                    host = urlsplit(realm.public.urls[0]).netloc.rpartition(":")[0]
+                    told["websocket"] = f"wss://{host}:{arguments.websocket}"
+                tell(arguments, told)
+                _warn(realm)
+                await server.wait()
+
+    await until_stopped(run(), "secure server")

@@ -8,9 +8,31 @@ value of each field are shown. What a slow reader of this command's output misse
 
 from __future__ import annotations
 
+import asyncio
+import time
 from argparse import ArgumentParser, Namespace
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING
 
+from agentbus._subjects import check_name, check_subject
+from agentbus.errors import DeadlineExceeded
+from agentbus.transports._interface import Headers
+
+from .. import _output as output
 from .._common_options import add_link, add_types, count, seconds
+from .._connection import linked
+from .._error_output import printable
+from .._message_decoding import Seen, open_body
+from .._types._registry import KnownTypes, load_types
+from .._types._type_descriptions import Learner
+
+if TYPE_CHECKING:
+    from .._frame_signatures import Onlooker
+
+
+WAITING = 10_000
+"""Undecoded frames kept for a slow reader; more drop the oldest."""
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -31,9 +53,86 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
     """Listens, and prints."""
-    import asyncio
-
-    from .._tap._listener import tap
 
     asyncio.run(tap(arguments))
     return 0
+
+
+class Backlog:
+    """What has come and is not shown yet: bounded, drops the oldest."""
+
+    def __init__(self) -> None:
+        self._queue: asyncio.Queue[tuple[float, str, bytes, str, Headers | None]] = asyncio.Queue(WAITING)
+        self.dropped = 0
+
+    def put(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        """What a transport's receiver is called with."""
+        if self._queue.full():
+            self._queue.get_nowait()
+            self.dropped += 1
+        self._queue.put_nowait((time.time(), subject, body, reply, headers))
+
+    async def get(self) -> tuple[float, str, bytes, str, Headers | None]:
+        """The oldest, and when it came."""
+        return await self._queue.get()
+
+
+async def tap(arguments: Namespace) -> None:
+    """Shows what comes until enough has, the time is over, or it is cancelled."""
+    realm = check_name(arguments.realm, "realm")
+    subject = check_subject(arguments.subject or f"{realm}.ev.>", pattern=True)
+    known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    known.add_own()
+    backlog = Backlog()
+    async with linked(arguments.url, realm, arguments.identity) as link:
+        link.transport.subscribe(subject, backlog.put)
+        await link.transport.flush()
+        output.note(f"listening to {subject}")
+        try:
+            async with asyncio.timeout(arguments.timeout):
+                await _show(arguments, backlog, known, Learner(link, realm, known), _onlooker(arguments))
+        except TimeoutError:
+            if arguments.count:
+                text = f"fewer than {arguments.count} messages on {subject!r} within {arguments.timeout:g} s"
+                raise DeadlineExceeded(text) from None
+        finally:
+            if backlog.dropped:
+                output.note(f"not shown: {backlog.dropped} frames that came faster than they could be printed")
+
+
+def _onlooker(arguments: Namespace) -> Onlooker | None:
+    if arguments.identity is None:
+        return None  # the extra `security` is not needed then
+    from .._frame_signatures import Onlooker
+
+    return Onlooker(arguments.identity)
+
+
+async def _show(
+    arguments: Namespace, backlog: Backlog, known: KnownTypes, learner: Learner, onlooker: Onlooker | None
+) -> None:
+    shown = 0
+    while True:
+        at_s, subject, body, reply, headers = await backlog.get()
+        look = partial(onlooker.look, at_s=at_s) if onlooker is not None else None
+        for seen in open_body(subject, body, reply, headers, known, look):
+            if arguments.types and not any(_called(seen.type, name) for name in arguments.types):
+                continue
+            _print(await learner.decoded(seen), arguments.json)
+            shown += 1
+            if shown == arguments.count:
+                return
+
+
+def _called(full_name: str, name: str) -> bool:
+    return full_name == name or full_name.endswith(f".{name}")
+
+
+def _print(seen: Seen, as_json: bool) -> None:
+    if as_json:
+        output.record(seen.as_json())
+        return
+    at = datetime.fromtimestamp(seen.time_us / 1e6, UTC) if 0 < seen.time_us < 1 << 57 else datetime.now(UTC)
+    signed = (seen.signature.as_text(),) if seen.signature is not None else ()
+    parts = (f"{at.astimezone():%H:%M:%S.%f}"[:-3], seen.subject, seen.source or "-", *signed, seen.as_text())
+    output.line(printable("  ".join(parts)))

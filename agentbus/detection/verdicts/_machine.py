@@ -16,6 +16,8 @@ from __future__ import annotations
 from collections import deque
 from math import inf
 
+from agentbus._backoff import backoff_s
+
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
 from .._live_agents import Living
@@ -150,7 +152,7 @@ class Quorum:
         if found.finding is not Finding.UNKNOWN:
             self._vote(track, found.finding, now)
         elif track.tries < self.config.tries:
-            track.retry_at = now + self.config.retry_s * 2 ** (track.tries - 1)
+            track.retry_at = now + backoff_s(track.tries - 1, self.config.retry_s)
 
     # -- inside ----------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,293 @@
+"""What a tapped message says: frames opened, known types decoded, unknown ones as far as their bytes tell. Pure."""
+
+from __future__ import annotations
+
+import json
+import math
+import struct
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, cast
+
+from agentbus._subjects import type_name
+from agentbus.errors import SchemaMismatch
+from agentbus.messaging._inbound_message import PART, PARTS, header, is_json
+from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
+from agentbus.observability._terminal import json_text, printable, printable_lines
+from agentbus.transports._interface import Headers
+
+from ._types._registry import KnownTypes
+
+if TYPE_CHECKING:
+    from ._frame_signatures import Signature
+
+
+Field = tuple[int, str, int | float | str]
+"""Number, kind (``varint``, ``fixed64``, ``fixed32``, ``text``, ``bytes``) and value: bytes as hex digits."""
+Fields = list[Field]
+
+MAX_FIELDS = 64
+"""More fields than that are not listed."""
+_SHOWN = 64
+
+
+def fields_of(body: bytes) -> Fields | None:
+    """The fields of a message, the first `MAX_FIELDS`; None for bytes that are no message."""
+    fields: Fields = []
+    at = 0
+    while at < len(body):
+        tag = _varint(body, at)
+        if tag is None:
+            return None
+        key, at = tag
+        field = _field(body, at, key)
+        if field is None:
+            return None
+        kind, value, at = field
+        if len(fields) < MAX_FIELDS:
+            fields.append((key >> 3, kind, value))
+    return fields
+
+
+def _field(body: bytes, at: int, key: int) -> tuple[str, int | float | str, int] | None:
+    number, wire_type = key >> 3, key & 7
+    if not 0 < number < 1 << 29:
+        return None
+    match wire_type:
+        case 0:
+            value = _varint(body, at)
+            return value and ("varint", *value)
+        case 1 if at + 8 <= len(body):
+            return "fixed64", _float(struct.unpack_from("<d", body, at)[0]), at + 8
+        case 5 if at + 4 <= len(body):
+            return "fixed32", _float(struct.unpack_from("<f", body, at)[0]), at + 4
+        case 2:
+            length = _varint(body, at)
+            if length is None or length[1] + length[0] > len(body):
+                return None
+            end = length[1] + length[0]
+            return *_bytes(body[length[1] : end]), end
+        case _:
+            return None
+
+
+def _bytes(content: bytes) -> tuple[str, str]:
+    try:
+        text = content.decode()
+    except UnicodeDecodeError:
+        text = "\x00"
+    if printable(text) == text:
+        return "text", text if len(text) <= _SHOWN else f"{text[:_SHOWN]}…"
+    shown = content[:_SHOWN].hex()
+    return "bytes", shown if len(content) <= _SHOWN else f"{shown}… ({len(content)} bytes)"
+
+
+def _float(value: float) -> float | str:
+    """JSON has no word for what is not finite."""
+    return value if math.isfinite(value) else str(value)
+
+
+def _varint(body: bytes, at: int) -> tuple[int, int] | None:
+    """A varint's value and where it ends; None when it is cut off or longer than 10 bytes."""
+    value = shift = 0
+    for index in range(at, min(at + 10, len(body))):
+        value |= (body[index] & 0x7F) << shift
+        if body[index] < 0x80:
+            return value, index + 1
+        shift += 7
+    return None
+
+
+SHOWN_BYTES = 32
+"""Of bytes that can't be decoded, so many are shown."""
+_OWN = "agentbus.wire.v1."
+"""What the types of agentbus itself begin with. Their names are shown where the subject does not say them."""
+_END = full_name(LastPart)
+_TYPE_AT = {"ev": 2, "log": 2, "dead": 2, "to": 3, "any": 2, "all": 2}
+"""Which token of a subject is the type, by the subject's second token."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Seen:
+    """One message that passed.
+
+    Attributes:
+        type: full protobuf name; empty when nothing says it.
+        id: ``sender:epoch:sequence``; empty for a foreign client's.
+        answers: in a reply, the sequence number of the request; 0 where nothing says it.
+        part: the number of a part, of an answer in parts; 0 for other messages.
+        parts: at the end of such an answer, how many parts there were; else None.
+        message: the JSON mapping, or the text; None when it can't be decoded.
+        fields: of a type that is not known: number, kind and value of each field; None if the bytes are no message.
+        note: why it was not decoded.
+        body: the bytes of the message, without its frame.
+        signature: what is known of who has sent it; None where nobody looked.
+    """
+
+    subject: str
+    type: str
+    source: str = ""
+    id: str = ""
+    time_us: int = 0
+    answers: int = 0
+    part: int = 0
+    parts: int | None = None
+    reply: str = ""
+    message: object = None
+    fields: Fields | None = None
+    note: str = ""
+    body: bytes = b""
+    headers: Mapping[str, str] | None = None
+    signature: Signature | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        """All of it that there is, for `json.dumps`."""
+        said: dict[str, Any] = {"subject": self.subject, "type": self.type, "source": self.source, "id": self.id}
+        said |= {"time_us": self.time_us, "answers": self.answers, "part": self.part}
+        said |= {"reply": self.reply, "headers": dict(self.headers or {})}
+        said = {key: value for key, value in said.items() if value or key in ("subject", "type")}
+        if self.parts is not None:
+            said["parts"] = self.parts
+        said["bytes"] = len(self.body)
+        if self.signature is not None:
+            said["signature"] = self.signature.as_json()
+        if self.note:
+            said |= {"note": self.note, "hex": self.body[:SHOWN_BYTES].hex()}
+            if self.fields is not None:
+                said["fields"] = self.fields
+        else:
+            said["message"] = self.message
+        return said
+
+    def as_text(self) -> str:
+        """What the message says, on one line."""
+        to = f" to request {self.answers}" if self.answers else ""
+        if self.parts is not None:
+            return f"end of the answer{to}, parts: {self.parts}"
+        return f"part {self.part}{to}  {self._said()}" if self.part else self._said()
+
+    def _said(self) -> str:
+        if not self.note:
+            own = self.type.startswith(_OWN) and type_in(self.subject) != self.type
+            text = json_text(self.message)
+            return f"{self.type.removeprefix(_OWN)} {text}" if own else text
+        shown = self.body[:SHOWN_BYTES].hex() + ("…" if len(self.body) > SHOWN_BYTES else "")
+        dump = " ".join(
+            f"{number}:{value!r}" if kind == "text" else f"{number}:{value}"
+            for number, kind, value in self.fields or ()
+        )
+        return f"({self.note}; {len(self.body)} bytes) {dump or shown}".rstrip()
+
+
+def open_body(
+    subject: str,
+    body: bytes,
+    reply: str,
+    headers: Headers | None,
+    known: KnownTypes,
+    look: Callable[[str, bytes, str], tuple[bytes, Signature]] | None = None,
+) -> list[Seen]:
+    """The messages in what a subscriber got; never raises for what is wrong with them.
+
+    Args:
+        look: opens a sealed frame, given its subject, bytes and reply subject, and says who has signed it.
+    """
+    if look is None:
+        return _opened(subject, body, reply, headers, known)
+    inner, signature = look(subject, body, reply)
+    if body[:2] == SEALED and inner:
+        inner = PLAIN + inner
+    elif body[:2] == SEALED:
+        inner = body
+    return [replace(seen, signature=signature) for seen in _opened(subject, inner, reply, headers, known)]
+
+
+def _opened(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[Seen]:
+    if body[:2] == SEALED:
+        return [_undecoded(subject, "a sealed frame", body, reply=reply, headers=headers)]
+    if body[:2] == PLAIN:
+        return _frame(subject, body, reply, headers, known)
+    if body[:1] == b"\x00":
+        return [_undecoded(subject, "a frame of an unknown version", body, reply=reply, headers=headers)]
+    return [_foreign(subject, body, reply, headers, known)]
+
+
+def type_in(subject: str) -> str:
+    """The type that a realm's subject says, or empty."""
+    tokens = subject.split(".")
+    at = _TYPE_AT.get(tokens[1], 0) if len(tokens) > 1 else 0
+    return type_name(tokens[at]) if 0 < at < len(tokens) else ""
+
+
+def _frame(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[Seen]:
+    try:
+        frame = decode_frame(body[2:])
+    except SchemaMismatch as error:
+        return [_undecoded(subject, str(error), body, reply=reply, headers=headers)]
+    return [_framed(frame, index, subject, reply, headers, known) for index in range(len(frame.payloads))]
+
+
+def _framed(frame: Frame, index: int, subject: str, reply: str, headers: Headers | None, known: KnownTypes) -> Seen:
+    payload = frame.payloads[index]
+    part = frame.parts[index] if frame.parts else None
+    seen = Seen(
+        subject=subject,
+        source=frame.sources[index] if frame.sources else frame.source,
+        id=str(frame.message_id(index)),
+        time_us=frame.time_us,
+        answers=frame.answers[index] if frame.answers else 0,
+        part=part or 0,
+        reply=reply,
+        body=payload,
+        headers=headers,
+        **_decoded(frame.type if part != 0 else _END, payload, known),
+    )
+    if part == 0 and isinstance(seen.message, dict):
+        return replace(seen, parts=cast("dict[str, int]", seen.message).get("parts", 0))
+    return seen
+
+
+def _foreign(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> Seen:
+    kind = type_in(subject)
+    said: dict[str, Any] = {"type": kind}
+    text = as_text(body)
+    if is_json(headers) or not known.get(kind):
+        said |= {"message": text} if text is not None else _unknown(kind, body)
+    else:
+        said = _decoded(kind, body, known)
+    part, parts = (_number(header(headers or {}, name)) for name in (PART, PARTS))
+    return Seen(subject=subject, reply=reply, body=body, headers=headers, part=part or 0, parts=parts, **said)
+
+
+def _number(text: str) -> int | None:
+    return int(text) if text.isascii() and text.isdecimal() and len(text) < 20 else None
+
+
+def _decoded(kind: str, payload: bytes, known: KnownTypes) -> dict[str, Any]:
+    if known.get(kind) is None:
+        return _unknown(kind, payload)
+    try:
+        return {"type": kind, "message": known.read(kind, payload)}
+    except SchemaMismatch as error:
+        return {**_unknown(kind, payload), "note": str(error)}
+
+
+def _unknown(kind: str, payload: bytes) -> dict[str, Any]:
+    note = f"type {kind} is not known here" if kind else "of no known type"
+    return {"type": kind, "note": note, "fields": fields_of(payload)}
+
+
+def _undecoded(subject: str, note: str, body: bytes, *, reply: str, headers: Headers | None) -> Seen:
+    return Seen(subject=subject, type="", note=note, body=body, reply=reply, headers=headers)
+
+
+def as_text(body: bytes) -> object:
+    """The value of a JSON text, or the text itself; None for bytes that are neither."""
+    try:
+        text = body.decode()
+    except UnicodeDecodeError:
+        return None
+    try:
+        return cast("object", json.loads(text, parse_constant=str))
+    except (ValueError, RecursionError):
+        return text if printable_lines(plain := text.replace("\r", "")) == plain else None

@@ -1,0 +1,129 @@
+"""Where a request goes: found in what the agents say of themselves, or made of the names given."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from agentbus._subjects import Subjects, check_name, check_subject
+from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, meant
+from agentbus.runtime._node import Node
+
+from .._connection import Link, own_name
+from .._discovery import Census, Endpoint, Service, read_services
+from .._error_output import UsageError
+from ._registry import KnownTypes, only
+from ._type_descriptions import described_by, learn_signed
+
+DISCOVERY_S = 1.0
+"""Seconds in which agents must say what they answer."""
+_KNOW = "say --import MODULE, --descriptors FILE or --proto DIR"
+
+
+async def find_endpoint(
+    link: Link, known: KnownTypes, realm: str, agent: str, kind: str, *, untold: bool = True
+) -> Endpoint:
+    """The endpoint that answers `kind`.
+
+    Args:
+        agent: empty for any.
+        kind: a full or short type name, or the name of an endpoint.
+        untold: an endpoint is made of the names given when nobody tells of one.
+
+    Raises:
+        NoResponders: no such agent is there.
+        AgentNotFound: it answers no such type; the text has those that it does.
+        UsageError: several types are called so.
+        SubjectError: the agent's name can't be one.
+    """
+    subject = f"$SRV.INFO.{check_name(agent, 'agent')}" if agent else "$SRV.INFO"
+    there = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
+    endpoints = [endpoint for service in there for endpoint in service.endpoints]
+    by_type = only(kind, [endpoint.request for endpoint in endpoints if endpoint.request])
+    for endpoint in endpoints:
+        if endpoint.request == by_type if by_type else endpoint.name == kind:
+            return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
+    full_name = known.named(kind) or (kind if "." in kind else "")
+    if untold and full_name and not there:  # who may not ask $SRV may still ask the agent
+        subjects = Subjects(realm)
+        where = subjects.agent(agent, full_name) if agent else subjects.any(full_name)
+        return Endpoint(name=kind, subject=check_subject(where), request=full_name)
+    if not there:
+        raise NoResponders(await _absent(link, realm, agent))
+    answers = ", ".join(sorted({endpoint.request or endpoint.name for endpoint in endpoints})) or "nothing"
+    who = f"agent {agent!r} answers" if agent else f"the agents of realm {realm!r} answer"
+    known_by = {name for endpoint in endpoints for name in (endpoint.name, endpoint.request.rpartition(".")[2])}
+    raise AgentNotFound(f"no type {kind!r}: {who} {answers}{meant(kind, known_by)}")
+
+
+def _of_realm(services: list[Service], realm: str) -> list[Service]:
+    """Services of other frameworks are in no realm, and so in each."""
+    return [service for service in services if service.realm in ("", realm)]
+
+
+async def _absent(link: Link, realm: str, agent: str) -> str:
+    services = read_services(await link.collect("$SRV.PING", timeout_s=DISCOVERY_S, census=Census()), ())
+    names = {service.name for service in _of_realm(services, realm)}
+    here = (", ".join(sorted(names)) or "nobody") + meant(agent, names)
+    if not agent:
+        return f"nobody is in realm {realm!r}: is --realm right?"
+    elsewhere = sorted({service.realm for service in services if service.name == agent})
+    hint = f"; one is in realm {', '.join(elsewhere)}" if elsewhere else ""
+    if not names and not elsewhere:
+        hint = ": start it with `agentbus run`, or check --url and --realm"
+    return f"no agent {agent!r} in realm {realm!r}: there is {here}{hint}"
+
+
+def link_of(node: Node, arguments: Namespace) -> Link:
+    """A link on a node's connection. With an identity, the broker lets it hear what is for its node only."""
+    name = own_name() if arguments.identity is None else f"{node.name}.{own_name()}"
+    return Link(node.transport, name, arguments.realm)
+
+
+async def endpoint_of(
+    node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
+) -> Endpoint:
+    """The endpoint that answers `kind`; its types are in `known` afterwards, if they can be had.
+
+    Args:
+        agent: empty for any.
+        check: is called with the full name of the request's type if that is known. It may raise.
+
+    Raises:
+        What `find_endpoint` does. With an identity: UsageError, AgentNotFound: a type is not known.
+    """
+    if arguments.identity is not None:
+        return await _signed(node, arguments, known, agent, kind, check)
+    link = link_of(node, arguments)
+    endpoint = await find_endpoint(link, known, arguments.realm, agent, kind)
+    who = agent or endpoint.service
+    if who and (known.get(endpoint.request) is None or known.get(endpoint.reply) is None):
+        with suppress(AgentBusError):  # an agent in another language, say: it checks the JSON itself
+            files = await described_by(link, arguments.realm, who)
+            known.add_set(files.SerializeToString(), f"what agent {who!r} describes")
+    if known.get(endpoint.request) is not None:
+        check(endpoint.request)
+    return endpoint
+
+
+async def _signed(
+    node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
+) -> Endpoint:
+    """The same for signed requests.
+
+    What the JSON means is said by types that are known here, or that the agent describes in a signed answer. Discovery
+    is not signed: another node could give a field another meaning there. It is asked for no more than the type of the
+    reply, which the agent's signed answer has to be of.
+    """
+    if known.named(kind) is None and agent:
+        await learn_signed(node, known, agent)
+    request = known.named(kind)
+    if request is None:
+        raise UsageError(f"type {kind!r} is not known here, and what is signed goes as protobuf: {_KNOW}")
+    check(request)
+    endpoint = await find_endpoint(link_of(node, arguments), known, arguments.realm, agent, request, untold=False)
+    if known.get(endpoint.reply) is None:
+        raise AgentNotFound(f"the reply is of type {endpoint.reply or '(not told)'}, which is not known here: {_KNOW}")
+    return endpoint

@@ -1,0 +1,173 @@
+"""One chain of an audit log: the messages that led to one, and those that followed from it, as a tree. Pure."""
+
+from __future__ import annotations
+
+import re
+from argparse import Namespace
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from agentbus.errors import LedgerInvalid
+from agentbus.ledger import Record, read_record
+from agentbus.messaging._cause_history import SentMessage, place_of
+from agentbus.messaging._serialization import sender_of
+from agentbus.observability._terminal import shell_word
+
+from ... import _output as output
+from ..._types._registry import KnownTypes
+from .._why._cause_tree import WANTED, Tree
+from .._why._chain_search import Chain
+from .._why._lookup import GUIDES, can_write
+from ._record_output import links, sentence, time_of
+from ._verification import Shown, print_records, types_for
+
+COLUMNS = ("INDEX", "TIME", "ID", "MESSAGE")
+NUMBERS = ("INDEX",)
+Numbered = tuple[int, Record]
+Entries = Callable[[], Iterable[tuple[int, bytes]]]
+"""Begins to read the log anew: the number and the bytes of each record."""
+_PLACE = re.compile(rb":\d+:\d+")
+"""The end of a message's id."""
+
+
+def key_of(message_id: str) -> object:
+    """The same for both ways to write an id: an answer may name its request without the sender."""
+    place = place_of(message_id)
+    return message_id if place == (-1, -1) else place
+
+
+class Sought:
+    """Ids that are looked for in a log. Few records are decoded for that: those whose bytes have one of the ids.
+
+    Attributes:
+        keys: what `key_of` makes of them.
+    """
+
+    def __init__(self, message_id: str) -> None:
+        self.keys: set[object] = set()
+        self._places: set[bytes] = set()
+        self._others: set[bytes] = set()
+        self.add(message_id)
+
+    def add(self, message_id: str) -> None:
+        """Looks for this one, too."""
+        key = key_of(message_id)
+        if message_id and key not in self.keys:
+            self.keys.add(key)
+            text = message_id.encode("utf-8", "replace")
+            if key == message_id:
+                self._others.add(text)
+            else:
+                self._places.add(b":" + b":".join(text.rsplit(b":", 2)[1:]))
+
+    def read(self, entry: bytes) -> Record | None:
+        """The record, if it may have one of the ids."""
+        if self._places.isdisjoint(_PLACE.findall(entry)) and not any(text in entry for text in self._others):
+            return None
+        try:
+            return read_record(entry)
+        except LedgerInvalid:
+            return None
+
+
+def first_of(read: Entries, wanted: str) -> str:
+    """The id of the first message of a chain, as far as the log tells.
+
+    Args:
+        wanted: the id of a message, of a job, or of a call of a model or tool.
+    """
+    for _ in range(3):  # from an answer to its request, and from there to a cause that was not recorded
+        sought, key, above = Sought(wanted), key_of(wanted), ""
+        for _, entry in read():
+            if (record := sought.read(entry)) is None:
+                continue
+            own, cause = links(record)
+            itself = key_of(own) == key
+            if record.first and (itself or key_of(cause) == key):
+                return record.first
+            above = above or (cause if itself else "")
+        if not above:
+            break
+        wanted = above
+    return wanted
+
+
+def members(read: Entries, first: str) -> list[int]:
+    """The numbers of the records of the chain that begins with that message."""
+    sought, found = Sought(first), list[int]()
+    for _ in range(2):  # a record may be older than the one that tells that its cause belongs to the chain
+        found.clear()
+        for index, entry in read():
+            if (record := sought.read(entry)) is None:
+                continue
+            ids = [each for each in (*links(record), record.first) if each]
+            if not sought.keys.isdisjoint(map(key_of, ids)):
+                for each in ids:
+                    sought.add(each)
+                found.append(index)
+    return found
+
+
+class LoggedChain:
+    """A chain as a tree: one line for all records of a message.
+
+    Args:
+        records: those of the chain.
+        first: the id of its first message.
+        wanted: the id that was asked for.
+    """
+
+    def __init__(self, records: Sequence[Numbered], first: str, wanted: str) -> None:
+        self._records: dict[str, list[Numbered]] = {}
+        self._jobs = {key_of(cause) for own, cause in (links(record) for _, record in records) if not own}
+        names: dict[object, str] = {}
+        for _, record in records:
+            for each in (*links(record), record.first, first):
+                if not each.startswith(":") or key_of(each) not in names:
+                    names[key_of(each)] = each
+        chain = Chain(names.get(key_of(wanted), wanted))
+        for index, record in records:
+            own, cause = links(record)
+            own = names[key_of(own)] if own else f"record {index}"
+            self._records.setdefault(own, []).append((index, record))
+            if own not in chain.messages:
+                led = (names[key_of(cause)], names[key_of(first)], "")
+                chain.messages[own] = SentMessage(own, record.type, record.subject, record.at_us, 0, *led, asks=False)
+        self._tree = Tree(chain)
+        self.size = self._tree.size
+
+    def rows(self, known: KnownTypes, limit: int) -> Iterator[tuple[str, str, str, str]]:
+        """The messages for people, as `COLUMNS`: at most `limit`, the nearest to the wanted one."""
+        for here, lasts, hidden in self._tree.branches(limit):
+            lead = "".join("   " if last else "│  " for last in lasts[:-1])
+            lead += ("└─ " if lasts[-1] else "├─ ") if lasts else ""
+            mark = WANTED if here == self._tree.wanted else ""
+            if hidden:
+                yield "", "", "", f"{lead}{hidden:,} more, and what they have caused"
+            elif found := self._records.get(here):
+                index, record = found[0]
+                said = sentence([each for _, each in found], known)
+                yield f"{index}", time_of(record), links(record)[0], f"{lead}{said}{mark}"
+            else:
+                said = "offers a job" if key_of(here) in self._jobs else "has sent a message that is not in this log"
+                yield "", "", here, f"{lead}{sender_of(here) or 'somebody'} {said}{mark}"
+
+
+def show_chain(arguments: Namespace) -> int:
+    """Prints the chain to which a message belongs; 1 when the log has none, or a record is not as it was logged."""
+    shown, known = Shown(arguments), types_for(arguments)
+    first = first_of(shown.entries, arguments.about)
+    found = [each for index in members(shown.entries, first) for each in shown.records(index, 1)]
+    if not found:
+        folder = shell_word(arguments.folder)
+        output.note(f"no record is about {arguments.about!r}: agentbus audit show {folder} shows the ids")
+        return 1
+    if arguments.json:
+        print_records(arguments, found, known, head=True)
+        return shown.ended()
+    chain = LoggedChain(found, first, arguments.about)
+    guides = {} if can_write("├└│─") else GUIDES
+    rows = [(*facts, said.translate(guides)) for *facts, said in chain.rows(known, arguments.count)]
+    output.table(COLUMNS, rows, NUMBERS)
+    if chain.size > arguments.count:
+        output.note(f"{chain.size:,} messages: the {arguments.count:,} nearest are shown. Show more with -n, or --json")
+    return shown.ended()

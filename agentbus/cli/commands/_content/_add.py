@@ -1,0 +1,183 @@
+"""``agentbus content add``: files and folders into the store, or their addresses alone."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from agentbus.content._access import wider_access
+from agentbus.content._add import Addition, add, address, name_of
+from agentbus.content._attestation import attester_of, folders_of, origin_of
+from agentbus.content._backend import check_readers
+from agentbus.content._cid import Cid, parse_path
+from agentbus.content._group_encryption import Hosted
+from agentbus.content._links import Selection
+from agentbus.content._service import Content
+from agentbus.content._settings import content_folder
+from agentbus.content.store import BlockStore, Tree
+from agentbus.errors import ContentNotFound
+
+from ..._error_output import UsageError
+from ..._output import line, note, record
+from ._local_store import Missing, opened, resolved, warn, with_node
+from ._progress import Progress
+
+STDIN = "-"
+NODE = "shell"
+"""Who has added something, in a statement of its origin, if nobody in particular has."""
+
+
+def add_all(arguments: Namespace) -> int:
+    """Adds each path, and prints its address once it is on the disk."""
+    sources = [sys.stdin.buffer if path == STDIN else Path(path) for path in arguments.paths]
+    for source in sources:
+        if isinstance(source, Path):
+            source.stat()  # before anything is added
+    if arguments.only_hash:
+        if arguments.group:
+            raise UsageError("--only-hash can't tell the address of what --group encrypts: each addition has another")
+        for path, source in zip(arguments.paths, sources, strict=True):
+            with _selection(arguments) as selection, Progress("reading") as progress:
+                cid = address(source, selection, progress)
+            _tell(arguments, path, str(cid))
+        return 0
+    for each in arguments.made_from:
+        parse_path(each)
+    hosted = _member(arguments)
+    added: list[str] = []
+    with opened() as store:
+        inputs = [_input(store, each) for each in arguments.made_from]
+        state = partial(_origin, arguments, store, inputs) if inputs else None
+        for path, source in zip(arguments.paths, sources, strict=True):
+            added.append(_add(store, arguments, source, hosted, state))
+            _tell(arguments, path, added[-1])
+    look_after_copies(arguments, added)
+    return 0
+
+
+def terms(arguments: Namespace, name: str) -> Tree:
+    """Who may have what is added, as the words say. Raises `UsageError`."""
+    readers = check_readers(name for word in arguments.readers for name in word.split(",") if name)
+    if readers and arguments.identity is None:
+        raise UsageError("--readers is for realms with identities, where names are proved: add --identity FILE")
+    if readers and arguments.public:
+        raise UsageError("--public gives it to everybody: leave --readers or --public out")
+    if arguments.wait and arguments.replicas < 2:
+        raise UsageError("--wait is for copies: say with --replicas how many there are to be")
+    return Tree(
+        realm=arguments.realm,
+        readers=readers,
+        public=arguments.public,
+        pinned=True,
+        replicas=arguments.replicas,
+        name=name,
+        added_us=time.time_ns() // 1000,
+    )
+
+
+def look_after_copies(arguments: Namespace, cids: Sequence[str]) -> None:
+    """Waits for the copies of what was added, or tells who makes them."""
+    wanted = arguments.replicas
+    if wanted < 2:
+        return
+    if not arguments.wait:
+        note(f"1 of {wanted} stores has it: nodes make the copies. --wait S runs one, and waits for them")
+        return
+
+    async def wait(content: Content) -> None:
+        with Progress("copying", f"of {wanted} stores have it") as progress:
+            waits = (content.wait_for_replicas(cid, timeout_s=arguments.wait, progress=progress) for cid in cids)
+            await asyncio.gather(*waits)
+
+    with_node(arguments, wait)
+
+
+def _member(arguments: Namespace) -> Hosted | None:
+    """Who encrypts for the group that was named: a member, which has got the group's key."""
+    if not (arguments.group or arguments.keeper):
+        return None
+    if arguments.identity is None or not (arguments.group and arguments.keeper):
+        raise UsageError(
+            "to encrypt for a group, give --group NAME, --keeper KEY, the public key of its keeper, and --identity"
+            " FILE, that of a member"
+        )
+    from agentbus.security.sealing import GroupMember
+
+    held = arguments.identity.credentials
+    member = GroupMember(arguments.group, held.pair, arguments.keeper)
+    may_host = next(iter(held.enrolled.names), held.enrolled.node)
+    name = may_host.replace("*", f"group-member-{secrets.token_hex(4)}")
+    with_node(arguments, lambda _: member.ready(), {name: member})
+    return lambda: (member,)
+
+
+def _input(store: BlockStore, address: str) -> Cid:
+    """The address of an input, which may be named by a path in a folder."""
+    try:
+        return resolved(store, address)
+    except Missing:
+        folder, _ = parse_path(address)
+        raise ContentNotFound(
+            f"--made-from {address}: this store lacks the folder. Name the input by its own address, which `agentbus"
+            f" content ls {folder}` shows"
+        ) from None
+
+
+def _origin(arguments: Namespace, store: BlockStore, inputs: Sequence[Cid], root: Cid) -> bytes:
+    identity = arguments.identity
+    return origin_of(
+        root,
+        inputs,
+        node=NODE if identity is None else identity.node,
+        realm=arguments.realm,
+        made_us=time.time_ns() // 1000,
+        attester=None if identity is None else attester_of(identity.guard),
+        get=store.get,
+        folders=folders_of(arguments.made_from),
+    )
+
+
+def _add(
+    store: BlockStore,
+    arguments: Namespace,
+    source: Path | IO[bytes],
+    hosted: Hosted | None,
+    state: Callable[[Cid], bytes] | None,
+) -> str:
+    name = name_of(source) if isinstance(source, Path) else ""
+    made = replace(terms(arguments, name), group=arguments.group or "")
+    with _selection(arguments) as selection, Progress(f"adding {name}".rstrip()) as progress:
+        root = add(Addition(store, made, hosted, state), source, progress, selection=selection)
+    warn_of_wider_access(store, root, made)
+    return str(root)
+
+
+def warn_of_wider_access(store: BlockStore, root: Cid, made: Tree) -> None:
+    """Warns if an earlier addition lets more readers get the content than this addition does."""
+    if text := wider_access(store, root, made):
+        warn(text)
+
+
+@contextmanager
+def _selection(arguments: Namespace) -> Generator[Selection]:
+    """Its warnings are printed after the block, so that they do not run into the progress line."""
+    warnings: list[str] = []
+    yield Selection(hidden=arguments.hidden, links=arguments.links, warn=warnings.append, store=content_folder())
+    for text in warnings:
+        warn(text)
+
+
+def _tell(arguments: Namespace, path: str, cid: str) -> None:
+    if arguments.json:
+        record({"cid": cid, "path": path})
+    else:
+        line(cid)

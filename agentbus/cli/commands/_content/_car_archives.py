@@ -1,0 +1,91 @@
+"""``agentbus content import`` and ``export``: CAR files, by which programs of IPFS exchange content."""
+
+from __future__ import annotations
+
+import sys
+from argparse import Namespace
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import IO
+
+from agentbus.content._add import Addition, blocks, keep, name_of
+from agentbus.content._car import frame, read_car, write_header
+from agentbus.content._cid import Cid
+from agentbus.content._save import check_target, save_stream
+from agentbus.content.store import BlockStore, Tree
+from agentbus.errors import ContentInvalid
+from agentbus.observability._terminal import listed_name
+
+from ..._error_output import UsageError
+from ..._output import line, record
+from ._add import look_after_copies, terms, warn_of_wider_access
+from ._local_store import Get, held, is_stdout, opened, reader, writing
+from ._progress import Progress
+
+STD = "-"
+
+
+def read(arguments: Namespace) -> int:
+    """Adds the content of a CAR file, and prints the address of each root."""
+    named = arguments.file != STD
+    name = name_of(Path(arguments.file)).removesuffix(".car") if named else ""
+    made = terms(arguments, name)
+    with Path(arguments.file).open("rb") if named else sys.stdin.buffer as file, opened() as store:
+        roots = _read(store, made, file)
+        for root in roots:
+            warn_of_wider_access(store, root, made)
+            if arguments.json:
+                record({"cid": str(root), "file": arguments.file})
+            else:
+                line(str(root))
+    look_after_copies(arguments, [str(root) for root in roots])
+    return 0
+
+
+def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
+    """Adds all blocks, and then each root, if the file has all blocks below it. Those of the store do not count: the
+    file's maker could learn from them, or publish them."""
+    roots, found = read_car(file)
+    if not roots:
+        raise ContentInvalid("a CAR file that names no content: export it again, with the address of what is in it")
+    seen: set[bytes] = set()
+    with Addition(store, made) as all_blocks, Progress("reading") as progress:
+        for cid, data in found:
+            all_blocks.write(cid, data)
+            seen.add(cid.digest)
+            progress.more(len(data))
+        store.commit()
+        for root in roots:
+            keep(store, replace(made, root=root), lambda cid: cid.digest in seen)
+    return list(dict.fromkeys(roots))
+
+
+def write(arguments: Namespace) -> int:
+    """Writes content as a CAR file."""
+    if is_stdout(arguments.output) and sys.stdout.isatty():
+        raise UsageError("a CAR file is not for a terminal: name a file with -o, or send the output elsewhere")
+    with held(arguments) as (store, root):
+        if is_stdout(arguments.output):
+            with Progress("writing") as progress:
+                sys.stdout.buffer.writelines(_archive(root, reader(store), progress.more))
+            sys.stdout.buffer.flush()
+            return 0
+        path = Path(arguments.output or f"{root}.car")
+        check_target(path, store.folder)
+        with writing(path) as written:
+            save_stream(_archive(root, reader(store), written), path, partial(written, 0))
+    if arguments.json:
+        record({"cid": str(root), "path": str(path)})
+    else:
+        line(listed_name(str(path)))
+    return 0
+
+
+def _archive(root: Cid, get: Get, written: Callable[[int], None]) -> Iterator[bytes]:
+    yield write_header([root])
+    for cid in blocks(root, get, versions=True):
+        data = get(cid)
+        yield frame(cid, data)
+        written(len(data))

@@ -1,0 +1,178 @@
+"""This user's store, and what it lacks, from other nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from argparse import Namespace
+from collections.abc import Callable, Coroutine, Generator, Mapping
+from contextlib import contextmanager, suppress
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any, TypeVar
+
+from agentbus.agents._agent import Agent
+from agentbus.content._add import blocks
+from agentbus.content._cid import Cid, parse_path
+from agentbus.content._folder_dag import read_folder
+from agentbus.content._save import stoppable
+from agentbus.content._service import Content
+from agentbus.content._settings import content_folder, content_limit
+from agentbus.content.store import BlockStore
+from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
+from agentbus.observability import _log_setup as logs
+from agentbus.observability._terminal import shell_word
+from agentbus.runtime._node import Node
+
+from ..._common_options import REALM
+from ..._output import note
+from ._progress import Progress
+
+AT_ONCE = 1024
+"""Blocks that are looked up together."""
+Get = Callable[[Cid], bytes]
+"""Returns a block."""
+T = TypeVar("T")
+
+
+class Missing(ContentNotFound):
+    """A block is not in the store: others may have it."""
+
+
+def warn(text: str) -> None:
+    """Prints a warning to standard error."""
+    note(f"warning: {text}")
+
+
+@contextmanager
+def opened(*, quiet: bool = False) -> Generator[BlockStore]:
+    """The store, for a ``with`` block. Prints its warnings, unless `quiet` says that the command does so elsewhere."""
+    folder = content_folder()
+    store = BlockStore(folder, limit=content_limit(folder))
+    try:
+        for text in () if quiet else store.warnings():
+            warn(text)
+        yield store
+    finally:
+        store.close()
+
+
+def reader(store: BlockStore, missing: type[ContentNotFound] = ContentNotFound) -> Get:
+    """Reads blocks of the store. It raises `missing` for one that is not there."""
+
+    def get(cid: Cid) -> bytes:
+        block = store.get(cid)
+        if block is None:
+            raise missing(
+                f"block {cid} was removed, or damaged on the disk: add the content again, or run `agentbus content"
+                " verify --repair`"
+            )
+        return block
+
+    return get
+
+
+def resolved(store: BlockStore, address: str) -> Cid:
+    """What an address leads to, which may go on with names in folders.
+
+    Raises:
+        ContentInvalid: it is none.
+        Missing: a folder on the way is not in the store.
+        ContentNotFound: a folder has no such entry.
+    """
+    root, names = parse_path(address)
+    for name in names:
+        entry = next(read_folder(root, reader(store, Missing), name), None)
+        if entry is None:
+            raise ContentNotFound(
+                f"{root} has no entry {shell_word(name)}: `agentbus content ls {root}` shows what it has"
+            )
+        root = entry.cid
+    return root
+
+
+def is_whole(store: BlockStore, root: Cid, realm: str | None) -> bool:
+    """Whether all blocks of some content are in the store: it was added or fetched, or is a part of what was."""
+    trees = chain(store.trees(root=root), store.readable(root, realm or REALM))
+    if not any(tree.complete for tree in trees):
+        return False
+    found = blocks(root, reader(store, Missing))
+    try:
+        while some := list(islice(found, AT_ONCE)):
+            if not all(store.has(some)):
+                return False
+    except Missing:
+        return False
+    return True
+
+
+def brought(arguments: Namespace) -> Cid:
+    """The content that ``arguments.address`` leads to, all of it in the store: fetched if it was not. Raises as
+    `resolved` and `Content.fetch`."""
+    with opened(quiet=True) as store, suppress(Missing):
+        root = resolved(store, arguments.address)
+        top, _ = parse_path(arguments.address)
+        if any(is_whole(store, cid, arguments.realm) for cid in dict.fromkeys((root, top))):
+            return root
+
+    async def fetch(content: Content) -> str:
+        with Progress("fetching") as progress:
+            return await content.fetch(arguments.address, progress=progress)
+
+    return Cid.parse(with_node(arguments, fetch))
+
+
+@contextmanager
+def held(arguments: Namespace) -> Generator[tuple[BlockStore, Cid]]:
+    """The store and the result of `brought`, which is protected from collection during the ``with`` block. The address
+    has the CID version in which the user or its folder wrote it."""
+    top, _ = parse_path(arguments.address)
+    with opened() as store, store.reading(top):
+        root = brought(arguments)
+        with suppress(Missing):
+            root = resolved(store, arguments.address)
+        with store.reading(root):
+            yield store, root
+
+
+def is_stdout(output: str | None) -> bool:
+    """Whether ``-o`` names standard output, as ``-`` or by a path such as ``/dev/stdout``."""
+    return output in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+
+
+@contextmanager
+def writing(path: Path) -> Generator[Callable[[int], None]]:
+    """Yields a function that counts written bytes, shows the progress, and raises an exception after SIGTERM. An error
+    names the path, and not the temporary file beside it."""
+    try:
+        with stoppable(path, threading.Event()) as check, Progress(f"writing {path.name}") as progress:
+
+            def written(size: int) -> None:
+                check(size)
+                progress.more(size)
+
+            yield written
+    except AgentBusError:  # some are an OSError, too
+        raise
+    except OSError as error:
+        raise ContentFailed(f"can't write {path} ({error.strerror}): name another path with -o") from error
+
+
+def with_node(
+    arguments: Namespace, work: Callable[[Content], Coroutine[Any, Any, T]], agents: Mapping[str, Agent] | None = None
+) -> T:
+    """Does something with the content of a node that runs meanwhile."""
+
+    async def run() -> T:
+        link = {"realm": arguments.realm, "identity": arguments.identity}
+        async with Node(arguments.url, agents=agents or {}, **link) as node:
+            try:
+                return await work(node.content)
+            except ContentNotFound as error:
+                raise ContentNotFound(
+                    f"{error}. Others give it while a node of theirs runs in realm {node.subjects.realm!r}, or"
+                    " `agentbus content serve --members`"
+                ) from None
+
+    logs.configure("error")
+    return asyncio.run(run())

@@ -1,0 +1,44 @@
+"""``agentbus content serve``: public content for every client of IPFS, and the rest for the members of a realm."""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import Namespace
+from contextlib import AsyncExitStack
+
+from agentbus.content.gateway import serve
+from agentbus.content.store import BlockStore
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import until_stopped
+
+from ..._common_options import tell
+from ..._output import note
+from ._local_store import opened
+
+
+def run(arguments: Namespace) -> int:
+    """Serves until SIGTERM or Ctrl-C."""
+    logs.configure("warning")
+    with opened() as store:
+        asyncio.run(_run(arguments, store))
+    return 0
+
+
+async def _run(arguments: Namespace, store: BlockStore) -> None:
+    await until_stopped(_serve(arguments, store), "gateway")
+
+
+async def _serve(arguments: Namespace, store: BlockStore) -> None:
+    realm = arguments.realm
+
+    def started(url: str) -> None:
+        tell(arguments, {"url": url, "realm": realm, "members": "yes" if arguments.members else ""})
+        if not any(tree.public and tree.complete for tree in store.trees(realm=realm)):
+            note(f"nothing in realm {realm!r} is public yet: agentbus content add --public PATH")
+
+    async with AsyncExitStack() as stack:
+        if arguments.members:
+            node = await stack.enter_async_context(Node(arguments.url, realm=realm, identity=arguments.identity))
+            node.content_door.station()  # before anybody asks: it also keeps copies of what others have
+        await serve(store, realm=realm, host=arguments.host, port=arguments.port, started=started)

@@ -1,0 +1,205 @@
+"""``agentbus load``: from the command's words to the results."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from argparse import Namespace
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+from rich.console import Console
+
+from agentbus.load import _report as report
+from agentbus.load._generator import Generator
+from agentbus.load._max_rate_runner import Finder as Search
+from agentbus.load._max_rate_runner import Finding
+from agentbus.load._rates import Rate, read_rate
+from agentbus.load._result import Found
+from agentbus.load._test_run import Plan, trial
+from agentbus.load._thresholds import Condition, read_condition, read_limit
+from agentbus.observability._terminal import printable
+from agentbus.runtime._signals import on_signal
+
+from ... import _output as output
+from ..._error_output import UsageError
+from ..._framed_request import asker
+from ..._types._registry import load_types
+from ._messages import read_texts, told_as_text
+from ._targets import Finder, Make
+
+NAME = "agentbus-load"
+INTERRUPTED = 130
+T = TypeVar("T")
+
+
+def _read(read: Callable[[str], T], text: str) -> T:
+    try:
+        return read(text)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+
+
+def _check_page(file: Path) -> None:
+    """Raises `UsageError` if the page can't be written: known before the test, not after it."""
+    if not file.parent.is_dir():
+        raise UsageError(f"--plot {str(file)!r}: there is no such folder")
+    if file.is_dir():
+        raise UsageError(f"--plot {str(file)!r} is a folder: name a file in it, as {str(file / 'load.html')!r}")
+    if not os.access(file if file.exists() else file.parent, os.W_OK):
+        raise UsageError(f"--plot {str(file)!r}: you may not write there")
+
+
+class Command:
+    """One run of the command.
+
+    Args:
+        arguments: of the command.
+        agent, kind, text: who gets what; an empty name for any, no text for that of ``--data``.
+
+    Attributes:
+        status: the exit status, when it has run.
+
+    Raises:
+        UsageError: the words can't work.
+    """
+
+    def __init__(self, arguments: Namespace, agent: str, kind: str, text: str | None) -> None:
+        if (arguments.url or os.environ.get("AGENTBUS_URL", "")).startswith("memory:"):
+            raise UsageError(
+                "memory:// is within one program, and no agent runs in this one: start the agents at a broker, "
+                "embedded:// or nats://..., and name the same here"
+            )
+        if arguments.plot:
+            _check_page(Path(arguments.plot))
+        self.status = 0
+        self._arguments = arguments
+        self._agent = agent
+        self._kind = kind
+        self._texts = read_texts(text, arguments.data)
+        self._fail_if = [_read(read_condition, each) for each in arguments.fail_if]
+        self._limit = _read(read_limit, arguments.find) if arguments.find else None
+        self._plan = self._planned()
+        self._stop = asyncio.Event()
+        self._last = (0, 0, 0)
+
+    def _planned(self) -> Plan:
+        arguments = self._arguments
+        rate = _read(read_rate, arguments.rate)
+        if rate is not None and rate[0] != rate[1] and self._limit is not None:
+            raise UsageError(f"--find begins at one rate: write --rate {rate[0]:g}, or leave it out")
+        return Plan(
+            rate=Rate(*rate, arguments.duration) if rate else None,
+            duration_s=arguments.duration,
+            in_flight=arguments.in_flight,
+            timeout_s=arguments.timeout,
+        )
+
+    async def run(self) -> None:
+        """Sends, and tells what came of it. Raises what keeps the test from its begin."""
+        arguments = self._arguments
+        known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+        async with asker(arguments, NAME) as node:
+            finder = Finder(node, arguments, known, self._agent, self._kind, self._texts)
+            make = await finder.find()
+            names = await finder.names()
+            if text := told_as_text(self._texts):
+                output.note(text)
+            hear_no_more = on_signal(self._stop.set)
+            try:
+                if self._limit is None:
+                    found, finding = await trial(make(), self._plan, names, self._stop, self._progress), None
+                else:
+                    finding = await self._search(make, names, self._limit)
+                    found = finding.held or finding.broke or finding.guess
+                names.update(await finder.names())  # of nodes that have come meanwhile
+            finally:
+                hear_no_more()
+        self._tell(found, finding)
+
+    async def _search(self, make: Make, names: dict[int, str], limit: Condition) -> Finding:
+        rate = self._plan.rate
+        search = Search(make, limit, self._plan, names, self._stop, self._begin, self._progress, self._step)
+        return await search.find((rate.first or rate.last) if rate and self._arguments.begin else None)
+
+    # -- meanwhile -------------------------------------------------------------------------------------------------
+
+    def _progress(self, generator: Generator, since_begin_s: float) -> None:
+        """A line each second, about that second."""
+        counts = generator.sent, generator.answered, generator.failures.total()
+        before = self._last if counts >= self._last and since_begin_s > 1.5 else (0, 0, 0)
+        sent, good, failed = (now - was for now, was in zip(counts, before, strict=True))
+        self._last = counts
+        recent = sorted(generator.recent)
+        generator.recent.clear()
+        middle, high = (f"{recent[int(len(recent) * share)] * 1e3:.1f} ms" if recent else "-" for share in (0.5, 0.99))
+        output.note(
+            f"{since_begin_s:4.0f} s  sent {sent}/s  succeeded {good}/s  failed {failed}/s  "
+            f"under way {generator.open}  p50 {middle}  p99 {high}"
+        )
+
+    def _begin(self, plan: Plan) -> None:
+        output.note(f"test: {plan.asked}, for {plan.duration_s:,.1f} s")
+
+    def _step(self, found: Found, held: bool) -> None:
+        assert self._limit is not None
+        came = "holds" if held else "is broken" + (", but the generator was held up" if found.spoiled else "")
+        output.note(f"{found.asked}: {report.measured(self._limit, found)}: {self._limit.text} {came}")
+
+    # -- afterwards ------------------------------------------------------------------------------------------------
+
+    def _tell(self, found: Found | None, finding: Finding | None) -> None:
+        lines = report.told(finding) if finding is not None else []
+        true = [each for each in self._fail_if if found is not None and each.holds(found)]
+        late = next((each for each in true if each.percentile), None)
+        if found is not None and finding is None and late is not None:  # then that is what somebody was the limit of
+            found = replace(found, judged=(late.percentile, late.value))
+        lines += [f"failed: {each.text}: {each.told(found)}" for each in true if found is not None]
+        try:
+            if self._arguments.json:
+                output.record(self._document(found, finding, true))
+            else:
+                self._show(found, lines, judged=finding is None)
+        finally:  # also if nobody reads the results
+            if self._arguments.plot and found is not None:
+                self._write(report.page(found, lines if finding is not None else [found.limit.text, *lines]))
+        unfinished = finding is not None and (finding.held is None or bool(finding.obstacle))
+        nothing = found is None or not found.succeeded or unfinished
+        self.status = INTERRUPTED if self._stop.is_set() else int(bool(true) or nothing)
+
+    def _show(self, found: Found | None, lines: list[str], *, judged: bool) -> None:
+
+        console = Console(width=None if sys.stdout.isatty() else 160)
+        with console.capture() as shown:  # the console itself would end the program with 1 if the reader has gone
+            if found is not None:
+                report.show(console, found, judged=judged)
+            for line in lines:
+                console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
+        output.styled(shown.get().rstrip("\n"))
+
+    def _document(self, found: Found | None, finding: Finding | None, true: list[Condition]) -> dict[str, object]:
+        told: dict[str, object] = found.document() if found is not None else {}
+        told["failed"] = [each.text for each in true]
+        if finding is not None:
+            broke = finding.broke
+            told["found"] = {
+                "limit": finding.limit.text,
+                "rate": round(finding.rate, 3),
+                "obstacle": finding.obstacle,
+                "broken_at": broke.asked if broke is not None else None,
+                "limited_by": broke.limit.who if broke is not None else None,
+                "text": broke.limit.text if broke is not None else "",
+            }
+        return json.loads(json.dumps(told))
+
+    def _write(self, page: str) -> None:
+        file = Path(self._arguments.plot)
+        try:
+            file.write_text(page, encoding="utf-8")
+        except OSError as error:
+            raise UsageError(f"--plot {str(file)!r}: {error.strerror}") from None
+        output.note(f"charts: {file}")

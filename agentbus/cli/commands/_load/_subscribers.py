@@ -1,0 +1,113 @@
+"""The behaviors that hear events: found in what agents tell of themselves."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from agentbus._subjects import matches, placed
+from agentbus.errors import meant
+from agentbus.load._subscriber_statistics import Heard
+
+from ..._discovery import Census, Service
+
+_HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, durable ([^,]+))?")
+
+
+class Ear(NamedTuple):
+    """An agent's behavior that hears events.
+
+    Attributes:
+        node: one that hosts the agent.
+        topic: the pattern of its topics; None: any.
+        pool: the name of its consumer or its queue group, whose members share the events; else empty.
+    """
+
+    agent: str
+    behavior: str
+    node: str
+    type: str
+    topic: str | None
+    pool: str
+    durable: bool
+
+    def topic_on(self, node: str) -> str:
+        """The pattern of its topics on that node; empty for any, or none."""
+        return placed(self.topic or "", node=node, agent=self.agent)
+
+    def hears(self, topic: str, node: str) -> bool:
+        """Whether it hears that topic on that node."""
+        if self.topic and topic:
+            return matches(self.topic_on(node), topic)
+        return self.topic in (None, topic)
+
+
+def read_ears(services: Iterable[Service]) -> list[Ear]:
+    """Those of the services."""
+    ears: list[Ear] = []
+    for service in services:
+        for name, told in service.behaviors.items():
+            if found := _HEARS.fullmatch(told):
+                kind, topic, queue, durable = found.groups()
+                topic = "" if topic == "none" else topic
+                pool = (durable or queue or "").replace("{agent}", service.name)
+                ears.append(Ear(service.name, name, service.node, kind, topic, pool, bool(durable)))
+    return ears
+
+
+def heard_types(ears: Sequence[Ear], kind: str) -> str:
+    """Which events are heard, and what `kind` may be a misspelling of."""
+    if not ears:
+        return "No events are heard there"
+    types = sorted({f"{ear.type}{' (durable)' if ear.durable else ''}" for ear in ears})
+    others = {ear.type.rpartition(".")[2] for ear in ears} - {kind.rpartition(".")[2]}
+    return f"Events are heard of {', '.join(types)}{meant(kind, others)}"
+
+
+class Statistics(Census):
+    """The answers to one question for the statistics of some behaviors.
+
+    Args:
+        ears: the behaviors.
+        realm: theirs.
+        topic: of the events; None: they are sent to the agent by its name.
+        awaited: the question is not complete without the answers of these, by `Heard.node`.
+
+    Attributes:
+        heard: what the behaviors that get the events have done.
+    """
+
+    def __init__(self, ears: Sequence[Ear], realm: str, topic: str | None, awaited: Collection[str]) -> None:
+        super().__init__()
+        self._ears = {(ear.agent, ear.behavior): ear for ear in ears}
+        self._realm = realm
+        self._topic = topic
+        self._awaited = set(awaited)
+        self.heard: list[Heard] = []
+
+    @property
+    def complete(self) -> bool:
+        return super().complete and not self._awaited
+
+    def add(self, body: bytes) -> None:
+        super().add(body)
+        with suppress(ValueError, KeyError, TypeError, AttributeError):  # another framework's, or another release's
+            told: Any = json.loads(body)
+            node = told["metadata"]["node"]
+            behaviors: dict[str, Any] = told["data"]["behaviors"] if told["metadata"]["realm"] == self._realm else {}
+            for name, counts in behaviors.items():
+                ear = self._ears.get((told["name"], name))
+                if ear is not None and (self._topic is None or ear.hears(self._topic, node)):
+                    self.heard.append(self._read(ear, node, counts))
+                    self._awaited.discard(self.heard[-1].node)
+
+    def _read(self, ear: Ear, node: str, counts: dict[str, Any]) -> Heard:
+        behavior, more = f"{ear.agent}.{ear.behavior}", counts["data"]
+        label = f"{node}, {behavior}"
+        failed, dropped = counts["num_errors"], more["dropped"] + more["expired"]
+        given_up = more["dead_lettered"] if ear.durable else failed + dropped
+        group = behavior if self._topic is None else ear.pool or label
+        return Heard(label, group, more["handled"], failed, dropped, given_up)

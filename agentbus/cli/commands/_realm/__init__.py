@@ -1,0 +1,224 @@
+"""Create and operate a realm, in which the broker knows each node's identity and permissions.
+
+`agentbus realm init DIR` creates keys, certificates and the configuration of nats-servers. Start the first one in
+DIR/servers/1 with `nats-server -c server.conf`, or let `agentbus server --secure` do both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+from time import time
+
+from agentbus.observability import _log_setup as logs
+
+from ..._common_options import Act, add_acts, count, port, tell, whole_seconds
+from ..._error_output import UsageError
+from . import _change
+from ._init_options import add_founding, demands_of, files_of, layout_of
+from ._realm_sync import pushed, take_over
+
+
+def configure(parser: ArgumentParser) -> None:
+    """The command's words."""
+    add_acts(
+        parser,
+        {
+            "init": Act(summary="create a realm in a folder", configure=_init_words, execute=_init),
+            "show": Act(summary="show a realm's members, votes and settings", configure=_folder, execute=_show),
+            "change": Act(
+                summary="add or remove buckets, jobs and escrow ledgers, or add servers",
+                configure=_change.configure,
+                execute=_change.execute,
+            ),
+            "push": Act(summary="send the realm's present state to the servers", configure=_folder, execute=_push),
+            "renew": Act(summary="renew the servers' certificate", configure=_renew_words, execute=_renew),
+            "rotate": Act(summary="give a role a new signing key", configure=_rotate_words, execute=_rotate),
+            "token": Act(summary="make a token that admits one node, once", configure=_token_words, execute=_token),
+        },
+    )
+
+
+def execute(arguments: Namespace) -> int:
+    """Runs the act."""
+    run = {
+        "init": _init,
+        "show": _show,
+        "change": _change.execute,
+        "push": _push,
+        "renew": _renew,
+        "rotate": _rotate,
+        "token": _token,
+    }[arguments.act]
+    return run(arguments)
+
+
+def _folder(parser: ArgumentParser) -> None:
+    parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
+
+
+def _init_words(parser: ArgumentParser) -> None:
+    _folder(parser)
+    add_founding(parser.add_argument)
+    parser.add_argument(
+        "--cluster",
+        type=count,
+        default=1,
+        metavar="N",
+        help="the number of servers; more than 1 form a cluster (default: 1)",
+    )
+    parser.add_argument(
+        "--host",
+        action="append",
+        default=[],
+        help="a server's name or address for clients; one for all, or one each (default: 127.0.0.1)",
+    )
+    parser.add_argument("--port", type=port, default=4222, help="the first server's port (default: 4222)")
+    parser.add_argument("--listen", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
+
+
+def _init(arguments: Namespace) -> int:
+
+    from agentbus.security.realm._creation import create
+
+    realm = create(
+        arguments.folder,
+        layout_of(arguments),
+        now_s=int(time()),
+        hosts=arguments.host or ["127.0.0.1"],
+        port=arguments.port,
+        servers=arguments.cluster,
+        listen=arguments.listen,
+        admission=demands_of(arguments),
+    )
+    tell(arguments, files_of(realm))
+    return 0
+
+
+def _show(arguments: Namespace) -> int:
+
+    from agentbus.security.realm._admission_config import read_demands
+    from agentbus.security.realm._certificates import end_of
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._registry_file import read_books
+
+    realm = RealmFolder(arguments.folder)
+    public, demands = realm.public, read_demands(realm.enroller)
+    members = [member for member in read_books(realm.enroller).members if member.until_s > time()]
+    tell(
+        arguments,
+        {
+            **files_of(realm),
+            "operator": public.operator,
+            "account": public.account,
+            **{f"role_{role}": list(keys) for role, keys in public.roles.items()},
+            "buckets": [f"{name}={','.join(keys)}" for name, keys in realm.state.layout.buckets.items()],
+            "jobs": list(realm.state.layout.jobs),
+            "escrows": list(realm.state.layout.escrows),
+            "rooms": [f"{name}={room}" for name, room in realm.state.layout.rooms.items()],
+            "revoked": list(realm.state.revoked),
+            "admit": list(demands.admit),
+            "quota": demands.quota,
+            "probation_s": demands.probation_s or "",
+            "enrolled": sorted(member.node for member in members),
+            "voting": sorted(member.node for member in members if member.votes(time())),
+            "certificate_until": end_of(realm.certificate).isoformat(),
+        },
+    )
+    return 0
+
+
+def _push(arguments: Namespace) -> int:
+
+    from agentbus.security.realm._folder import RealmFolder
+
+    realm = RealmFolder(arguments.folder)
+    now_s = int(time())
+    there = take_over(realm, now_s)
+    tell(arguments, {"told": pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False)})
+    return 0
+
+
+def _renew_words(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument("--no-push", action="store_true", help="change the files only: servers read them when started")
+    parser.add_argument(
+        "--host",
+        action="append",
+        default=[],
+        help="a server's new name or address for clients; one for all, or one each",
+    )
+
+
+def _renew(arguments: Namespace) -> int:
+
+    from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._server_updates import reload
+
+    logs.configure("error")
+    realm = RealmFolder(arguments.folder)
+    now_s = int(time())
+    before = RealmFolder(arguments.folder)  # servers that run are reached as they were
+    until = realm.renew(now_s, arguments.host)
+    told = [] if arguments.no_push else asyncio.run(reload(before, now_s))
+    moved = {"urls": list(realm.public.urls)} if arguments.host else {}
+    tell(arguments, {"certificate_until": until.isoformat(), **moved, "told": told})
+    return 0
+
+
+def _rotate_words(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument("role", help="agent, observer, operator, enroller, joiner or approver")
+    parser.add_argument("--cut", action="store_true", help="make everything void that the former key has signed")
+    parser.add_argument("--no-push", action="store_true", help="change the files only; agentbus realm push tells later")
+
+
+def _rotate(arguments: Namespace) -> int:
+
+    from agentbus.security.realm._folder import RealmFolder
+
+    realm = RealmFolder(arguments.folder)
+    if arguments.role not in realm.public.roles:
+        raise UsageError(f"no role {arguments.role!r}: there is {', '.join(realm.public.roles)}")
+    now_s = int(time())
+    there = not arguments.no_push and take_over(realm, now_s)
+    jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
+    told = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
+    tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": told})
+    return 0
+
+
+def _token_words(parser: ArgumentParser) -> None:
+    _folder(parser)
+    parser.add_argument("file", type=Path, metavar="FILE", help="the file to write the token to, of mode 0600")
+    parser.add_argument("--node", required=True, metavar="NAME", help="the name of the admitted node")
+    parser.add_argument("--role", default="agent", help="its role (default: agent)")
+    parser.add_argument(
+        "--agent", action="append", default=[], metavar="NAME", help="an agent that it may host, or '*'; repeatable"
+    )
+    parser.add_argument(
+        "--job", action="append", default=[], metavar="NAME", help="a sharding job that it may work on; repeatable"
+    )
+    parser.add_argument(
+        "--valid", type=whole_seconds, default=86400, metavar="TIME", help="validity in seconds (default: 86400)"
+    )
+
+
+def _token(arguments: Namespace) -> int:
+
+    from agentbus.security.enroller._one_time_tokens import make_token
+    from agentbus.security.realm._folder import RealmFolder
+
+    realm = RealmFolder(arguments.folder)
+    token = make_token(
+        realm,
+        arguments.file,
+        node=arguments.node,
+        role=arguments.role,
+        names=tuple(arguments.agent),
+        jobs=tuple(arguments.job),
+        until_s=time() + arguments.valid,
+    )
+    tell(arguments, {"token": str(arguments.file), "node": token.node, "role": token.role, "agents": list(token.names)})
+    return 0

@@ -1,0 +1,144 @@
+"""``agentbus realm change``: other buckets, jobs and ledgers, their room, and more servers."""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+from time import time
+from typing import TYPE_CHECKING, Any
+
+from agentbus.observability import _log_setup as logs
+
+from ..._common_options import count, tell
+from ..._error_output import UsageError
+from ..._output import note
+from ._init_options import add_contents, buckets_of
+from ._realm_sync import pushed, take_over
+
+if TYPE_CHECKING:
+    from agentbus.security.realm._folder import RealmFolder
+
+UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+
+
+def configure(parser: ArgumentParser) -> None:
+    """The act's words."""
+    parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
+    add_contents(parser.add_argument)
+    for word, what in (("bucket", "a bucket"), ("job", "a sharding job"), ("escrow", "an escrow ledger")):
+        parser.add_argument(
+            f"--remove-{word}",
+            action="append",
+            default=[],
+            metavar="NAME",
+            help=f"remove {what}; its data stays; repeatable",
+        )
+    parser.add_argument(
+        "--delete-data", action="store_true", help="also delete the data of removed buckets, jobs and ledgers"
+    )
+    parser.add_argument(
+        "--room",
+        action="append",
+        default=[],
+        metavar="NAME=SIZE",
+        help="the size of a bucket or an escrow ledger, for example 2GiB; repeatable",
+    )
+    parser.add_argument(
+        "--cluster",
+        type=count,
+        metavar="N",
+        help="turn the single server, which must be stopped, into a cluster of N, with its data",
+    )
+    parser.add_argument(
+        "--host",
+        action="append",
+        default=[],
+        help="with --cluster: a server's name or address for clients; one for all, or one each",
+    )
+    parser.add_argument(
+        "--listen", default="", help="with --cluster: the address to listen on (default: that of the first server)"
+    )
+    parser.add_argument("--no-push", action="store_true", help="change the files only; agentbus realm push tells later")
+
+
+def execute(arguments: Namespace) -> int:
+    """Runs the act."""
+    from agentbus.security.realm._folder import RealmFolder
+
+    contents = ("bucket", "job", "escrow", "remove_bucket", "remove_job", "remove_escrow", "room")
+    given = [name for name in contents if getattr(arguments, name)]
+    if arguments.cluster is not None and given:
+        raise UsageError(f"--cluster stands alone: change --{given[0].replace('_', '-')} before or after")
+    if (arguments.host or arguments.listen) and arguments.cluster is None:
+        raise UsageError("--host goes with --cluster; agentbus realm renew --host moves a server")
+    if arguments.cluster is None and not given:
+        raise UsageError("say what to change: --bucket, --job, --escrow, --remove-..., --room or --cluster")
+    removes = [name for name in given if name.startswith("remove_")]
+    if arguments.delete_data and (not removes or arguments.no_push):
+        raise UsageError("--delete-data goes with --remove-bucket, --remove-job or --remove-escrow, without --no-push")
+    if arguments.delete_data and (both := _removed_and_added(arguments)):
+        raise UsageError(f"--delete-data: {both} is removed and added at once; remove it first, and add it afterwards")
+    realm = RealmFolder(arguments.folder)
+    (_grow if arguments.cluster is not None else _change)(arguments, realm)
+    return 0
+
+
+def _removed_and_added(arguments: Namespace) -> str:
+    """One that is: the enroller, which sees no change then, would not make what was deleted."""
+    added = {"bucket": buckets_of(arguments.bucket), "job": arguments.job, "escrow": arguments.escrow}
+    return min(
+        (name for kind, new in added.items() for name in getattr(arguments, f"remove_{kind}") if name in new),
+        default="",
+    )
+
+
+def _change(arguments: Namespace, realm: RealmFolder) -> None:
+
+    from agentbus.security.realm._permissions import beside, without
+    from agentbus.security.realm._server_updates import delete_data
+
+    now_s = int(time())
+    there = not arguments.no_push and take_over(realm, now_s)
+    before = realm.state.layout
+    left = without(before, buckets=arguments.remove_bucket, jobs=arguments.remove_job, escrows=arguments.remove_escrow)
+    layout = beside(
+        left,
+        buckets=buckets_of(arguments.bucket),
+        jobs=arguments.job,
+        escrows=arguments.escrow,
+        rooms=dict(map(_room, arguments.room)),
+    )
+    gone = sorted({*before.streams} - {*left.streams})
+    if arguments.delete_data:  # as long as somebody may; and if it fails, the same command can be given again
+        asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if there else 1.0))
+    jwt = realm.change(layout, now_s)
+    told: dict[str, Any] = {
+        "buckets": [f"{name}={','.join(keys)}" for name, keys in layout.buckets.items()],
+        "jobs": list(layout.jobs),
+        "escrows": list(layout.escrows),
+        "rooms": [f"{name}={room}" for name, room in layout.rooms.items()],
+        "deleted" if arguments.delete_data else "kept": gone,
+        "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=there),
+    }
+    tell(arguments, told)
+
+
+def _grow(arguments: Namespace, realm: RealmFolder) -> None:
+
+    from agentbus.security.realm._cluster_migration import grow
+
+    logs.configure("error")
+    streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
+    servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
+    tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})
+    note("start each server in its folder: nats-server -c server.conf; start the enroller anew, with the new enroller/")
+
+
+def _room(word: str) -> tuple[str, int]:
+    name, _, size = word.partition("=")
+    number = size.rstrip("KMGiB")
+    unit = UNITS.get(size[len(number) :])
+    if unit is None or not (number.isdecimal() and number.isascii()):
+        raise UsageError(f"--room {word}: write NAME=SIZE, as in bank=2GiB")
+    return name, int(number) * unit

@@ -1,0 +1,193 @@
+"""The tree of a chain of messages, and which of them are shown when there are too many. Pure."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from agentbus.bidding._codec import AWARD
+from agentbus.messaging._cause_history import LEFT_TYPE, SentAnswer, SentMessage, place_of
+from agentbus.messaging._serialization import sender_of
+
+from ._chain_search import Chain
+
+COLUMNS = ("TIME", "MESSAGE", "ID", "ANSWER")
+ANSWERS = 10
+"""Answers to one message that are shown."""
+WANTED = " <--"
+"""What stands behind the message that was asked for."""
+
+
+class Branch(NamedTuple):
+    """A message in the tree, or a place for some that are not shown.
+
+    Attributes:
+        id: the message's; empty for those that are not shown.
+        lasts: for its ancestors below the first message, and for itself, whether they are the last of their kind.
+        hidden: how many are not shown here, without those that they have caused.
+    """
+
+    id: str
+    lasts: tuple[bool, ...]
+    hidden: int = 0
+
+
+class Tree:
+    """A chain as a tree.
+
+    Args:
+        chain: what is known of it.
+
+    Attributes:
+        first, wanted: the ids of the chain's first message, and of the one that is asked for.
+        size: how many messages there are.
+    """
+
+    def __init__(self, chain: Chain) -> None:
+        self.first, self.wanted = chain.first, chain.wanted
+        self._above: dict[str, str] = {}
+        known = chain.messages
+        for message in sorted(known.values(), key=lambda each: (each.at_us, place_of(each.id))):
+            if message.id == self.first:
+                continue
+            cause = message.cause or self.first
+            if cause not in known and cause != self.first:
+                self._above.setdefault(cause, self.first)  # nobody has kept it, so its own cause is not known
+            self._above[message.id] = cause
+        self._below: dict[str, list[str]] = {}
+        for each, cause in self._above.items():
+            self._below.setdefault(cause, []).append(each)
+        self.size = len(self._chosen(len(self._above) + 1))
+
+    def branches(self, limit: int) -> Iterator[Branch]:
+        """The messages, each before those that it has caused. Of more than `limit`, those are shown that the wanted one
+        has caused, nearest first, and then those nearest to the first one; always the way from the first to the
+        wanted."""
+        chosen = self._chosen(limit)
+        waiting = [Branch(self.first, ())]
+        while waiting:
+            here = waiting.pop()
+            yield here
+            below = self._below.get(here.id, [])
+            shown = [each for each in below if each in chosen]
+            if hidden := len(below) - len(shown):
+                waiting.append(Branch("", (*here.lasts, True), hidden))
+            last = "" if hidden or not shown else shown[-1]
+            waiting += [Branch(each, (*here.lasts, each == last)) for each in reversed(shown)]
+
+    def _chosen(self, limit: int) -> set[str]:
+        way: list[str] = []
+        above: str | None = self.wanted
+        while above is not None and above != self.first and above not in way:
+            way.append(above)
+            above = self._above.get(above)
+        chosen = {self.first, *(way if above == self.first else ())}
+        for start in (self.wanted, self.first):
+            waiting, seen = deque([start] if start in chosen else ()), {start}
+            while waiting:
+                for each in self._below.get(waiting.popleft(), ()):
+                    if each not in seen and (each in chosen or len(chosen) < limit):
+                        seen.add(each)
+                        chosen.add(each)
+                        waiting.append(each)
+        return chosen
+
+
+def records(chain: Chain, tree: Tree) -> Iterator[Mapping[str, Any]]:
+    """The messages for programs. Of one that nobody has kept only the id and the answers are known."""
+    for here, _, _ in tree.branches(tree.size):
+        facts = {"id": here, "wanted": here == tree.wanted, "sender": sender_of(here)}
+        message = chain.messages.get(here)
+        answers = [{"agent": sender_of(answer.id), **answer._asdict()} for answer in chain.answers(here)]
+        if message is None:
+            yield {**facts, "known": False, "answers": answers}
+            continue
+        budget, owner = _budget(message)
+        told = {**message._asdict(), "budget": budget, "budget_owner": owner}
+        yield {**facts, "known": True, **told, "node": chain.nodes[here], "answers": answers}
+
+
+def rows(chain: Chain, tree: Tree, realm: str, limit: int) -> Iterator[tuple[str, str, str, str]]:
+    """The messages for people, as `COLUMNS`."""
+    for here, lasts, hidden in tree.branches(limit):
+        above = "".join("   " if last else "│  " for last in lasts[:-1])
+        lead = above + ("└─ " if lasts[-1] else "├─ ") if lasts else ""
+        below = above + ("   " if lasts[-1] else "│  ") if lasts else ""
+        if hidden:
+            yield "", f"{lead}{hidden:,} more, and what they have caused", "", ""
+            continue
+        mark = WANTED if here == tree.wanted else ""
+        message, answers = chain.messages.get(here), chain.answers(here)
+        at = "" if message is None else _time(message.at_us)
+        said = _unkept(here, answers) if message is None else _sentence(message, realm)
+        yield at, f"{lead}{said}{mark}", here, _ended(message, answers)
+        for answer in answers[:ANSWERS] if len(answers) > 1 else ():
+            yield _time(answer.at_us), f"{below}. {sender_of(answer.id)}", answer.id, _outcome(message, answer)
+        if len(answers) > ANSWERS:
+            yield "", f"{below}. {len(answers) - ANSWERS:,} more answers", "", ""
+
+
+def _time(at_us: int) -> str:
+    return datetime.fromtimestamp(at_us / 1e6, UTC).strftime("%H:%M:%S.%f")
+
+
+def _sentence(message: SentMessage, realm: str) -> str:
+    """Who has sent what to whom."""
+    kind, _, place = message.subject.removeprefix(f"{realm}.").partition(".")
+    to, _, topic = place.partition(".")
+    sender = sender_of(message.id)
+    match kind:
+        case "to" if message.type == AWARD:
+            said = f"{sender} awards the job to {to}"
+        case "to":
+            said = f"{sender} {'asks' if message.asks else 'tells'} {to}: {message.type}"
+        case "any" | "all":
+            said = f"{sender} asks {kind}: {message.type}"
+        case "call":
+            said = f"{sender} calls for bids: {to.replace('-', '.')}"
+        case "ev" | "log":
+            said = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
+            said += f" to {topic}" if topic else ""
+        case "does":  # no message: see `agentbus.conversations._activity_records`
+            said = f"{sender} {place}"
+        case _:
+            said = f"{sender} sends {message.type}"
+    budget, owner = _budget(message)
+    return f"{said}, budget {budget}{f' of {owner}' * bool(owner)}" if budget else said
+
+
+def _budget(message: SentMessage) -> tuple[str, str]:
+    """The name of the budget that pays, and who has set it; empty for none."""
+    name, _, owner = message.budget.partition(" of ")
+    return name, owner or (sender_of(message.first or message.id) if name else "")
+
+
+def _unkept(message_id: str, answers: Sequence[SentAnswer]) -> str:
+    """The same of a message that nobody has kept: only who has answered it is known."""
+    sender = sender_of(message_id) or ("" if place_of(message_id) != (-1, -1) else "another client")
+    to = sender_of(answers[0].id) if len(answers) == 1 else ""
+    return f"a message{f' of {sender}' * bool(sender)}{f' to {to}' * bool(to)} that nobody has kept"
+
+
+def _ended(message: SentMessage | None, answers: Sequence[SentAnswer]) -> str:
+    """How a message has ended."""
+    if len(answers) == 1:
+        return _outcome(message, answers[0])
+    if not answers:
+        return "none known" if message is not None and message.asks else ""
+    left = sum(answer.type == LEFT_TYPE for answer in answers)
+    given = len(answers) - left
+    return f"{given:,} answer{'s' * (given != 1)}" + (f", {left:,} not waited for" if left else "")
+
+
+def _outcome(message: SentMessage | None, answer: SentAnswer) -> str:
+    """How a request has ended, and how long that took by the clocks of both nodes."""
+    parts = f"{answer.parts:,} part{'s' * (answer.parts != 1)}" if answer.parts else ""
+    took_s = -1.0 if message is None else (answer.at_us - message.at_us) / 1e6
+    took = "" if took_s < 0 else f"{took_s * 1000:.3g} ms" if took_s < 1 else f"{took_s:,.1f} s"
+    if answer.type == LEFT_TYPE:
+        after = " and ".join(filter(None, (parts, took)))
+        return "the requester had stopped waiting" + (f" after {after}" if after else "")
+    return ", ".join(filter(None, (answer.error or parts, took and f"after {took}"))) or "answered"

@@ -1,0 +1,100 @@
+"""What was decided about jobs, as ``agentbus why`` shows it."""
+
+from __future__ import annotations
+
+import json
+from argparse import Namespace
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, cast
+
+from agentbus._subjects import Subjects
+from agentbus.errors import NoResponders
+
+from ..._common_options import again
+from ..._connection import linked
+from ..._output import Screen
+
+COLUMNS = ("TIME", "AGENT", "NODE", "DECISION", "DETAILS")
+JOB_COLUMNS = ("TIME", "JOB", "OUTCOME", "DETAILS")
+ENDS = ("done", "not done")
+NEWEST = 50
+"""Jobs that are shown when none is named."""
+
+
+async def show_newest(arguments: Namespace) -> None:
+    """Asks all nodes, and shows the newest jobs. Raises `NoResponders` when nobody knows of any."""
+    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        known = read_decisions(await link.collect(Subjects(arguments.realm).why(), timeout_s=arguments.timeout))
+    entries = [entry for entry in known if entry["what"] in ENDS][-NEWEST:]
+    if not entries:
+        text = f"no node of realm {arguments.realm!r} knows of any job: nodes forget the oldest, and end"
+        if known:
+            about = again(arguments, "why", known[-1]["job"])
+            text = f"no job has ended yet, or their buyers have ended: ask for one by its id: {about}"
+        raise NoResponders(text)
+    with Screen(JOB_COLUMNS, (), live=False) as screen:
+        if arguments.json:
+            screen.records(entries)
+        else:
+            screen.rows([[_time(entry), entry["job"], entry["what"], _facts(entry)] for entry in entries])
+
+
+async def show(arguments: Namespace) -> None:
+    """As ``agentbus why`` with the id of a job, ``arguments.job``, or without one. Raises `NoResponders`."""
+    if not arguments.job:
+        await show_newest(arguments)
+        return
+    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        subject = Subjects(arguments.realm).why()
+        known = read_decisions(await link.collect(subject, arguments.job.encode(), timeout_s=arguments.timeout))
+    if not known:
+        raise NoResponders(f"no node of realm {arguments.realm!r} knows of job {arguments.job!r}")
+    show_decisions(known, as_json=arguments.json)
+
+
+def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
+    """Shows what was decided about a job."""
+    with Screen(COLUMNS, (), live=False) as screen:
+        if as_json:
+            screen.records(entries)
+        else:
+            screen.rows([[_time(entry), _who(entry), entry["node"], entry["what"], _facts(entry)] for entry in entries])
+
+
+def read_decisions(bodies: Iterable[bytes]) -> list[dict[str, Any]]:
+    """The decisions, by time; what is none is left out: others may speak on the subject."""
+    found: list[dict[str, Any]] = []
+    for body in bodies:
+        try:
+            value: object = json.loads(body)
+        except (ValueError, RecursionError):
+            continue
+        if isinstance(value, dict) and _is_decision(entry := cast("dict[str, Any]", value)):
+            found.append(entry)
+    return sorted(found, key=lambda entry: entry["at_us"])
+
+
+def _is_decision(entry: Mapping[str, Any]) -> bool:
+    words = all(isinstance(entry.get(name), str) for name in ("job", "node", "agent", "what"))
+    at_us = entry.get("at_us")
+    in_time = isinstance(at_us, int) and not isinstance(at_us, bool) and 0 <= at_us < 1 << 57
+    return words and in_time and isinstance(entry.get("facts"), dict)
+
+
+def _time(entry: Mapping[str, Any]) -> str:
+    return datetime.fromtimestamp(entry["at_us"] / 1e6, UTC).strftime("%H:%M:%S.%f")
+
+
+def _who(entry: Mapping[str, Any]) -> str:
+    behavior = entry["facts"].get("behavior")
+    return f"{entry['agent']}.{behavior}" if behavior else entry["agent"]
+
+
+def _facts(entry: Mapping[str, Any]) -> str:
+    facts: dict[str, object] = {name: fact for name, fact in entry["facts"].items() if fact is not None}
+    return ", ".join(f"{name} {_said(fact)}" for name, fact in facts.items() if name != "behavior")
+
+
+def _said(fact: object) -> str:
+    return f"{fact:g}" if isinstance(fact, float) else str(fact)

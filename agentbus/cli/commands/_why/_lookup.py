@@ -1,0 +1,90 @@
+"""What is known of an id: the decisions about a job, or the tree of causes of a message."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from argparse import Namespace
+from collections.abc import Sequence
+from typing import Any
+
+from agentbus._subjects import Subjects
+from agentbus.errors import NoResponders
+
+from ..._connection import Link, linked
+from ..._output import Screen, line, note
+from ._cause_tree import COLUMNS, Tree, records, rows
+from ._chain_search import Chain
+from ._job_decisions import read_decisions, show_decisions
+
+GUIDES = str.maketrans("├└│─", "|`|-")
+"""The lines of a tree, for an encoding that lacks them."""
+
+
+async def explain(arguments: Namespace) -> None:
+    """Asks all nodes, and shows what they know. Raises `NoResponders` when nobody knows anything."""
+    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        decisions, chain = await _asked(link, arguments)
+    tree = Tree(chain) if chain is not None and chain.known else None
+    if not decisions and tree is None:
+        text = f"no node of realm {arguments.realm!r} knows of job {arguments.id!r}, or of a message with that id"
+        raise NoResponders(f"{text}: nodes forget the oldest, and end")
+    if decisions:
+        show_decisions(decisions, as_json=arguments.json)
+    if chain is None or tree is None:
+        return
+    if arguments.json:
+        with Screen(COLUMNS, (), live=False) as screen:
+            screen.records(records(chain, tree))
+        return
+    if decisions:
+        line("")
+    with Screen(COLUMNS, (), live=False) as screen:
+        guides = {} if can_write("├└│─") else GUIDES
+        drawn = rows(chain, tree, arguments.realm, arguments.limit)
+        screen.rows([(at, message.translate(guides), *more) for at, message, *more in drawn])
+    if tree.size > arguments.limit:
+        note(
+            f"{tree.size:,} messages: the {arguments.limit:,} nearest are shown. Show more with --limit, or use --json"
+        )
+
+
+def can_write(text: str) -> bool:
+    """Whether the encoding of standard output has these characters."""
+    try:
+        text.encode(sys.stdout.encoding or "utf-8")
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+async def _asked(link: Link, arguments: Namespace) -> tuple[Sequence[dict[str, Any]], Chain | None]:
+    """The decisions about the job of that id, and the chain of the message of that id; of a job only if it is wanted.
+
+    Nodes of earlier versions tell of decisions only, and are silent when they know of none. So both are asked for at
+    once, and one that has come may make the other needless."""
+    subject = Subjects(arguments.realm).why()
+    decisions = asyncio.create_task(link.collect(subject, arguments.id.encode(), timeout_s=arguments.timeout))
+    chain = asyncio.create_task(_chain(link, subject, arguments.id, arguments.timeout))
+    try:
+        await asyncio.wait((decisions, chain), return_when=asyncio.FIRST_COMPLETED)
+        if not arguments.tree and decisions.done() and (found := read_decisions(decisions.result())):
+            return found, None
+        known = await chain
+        message = known.messages.get(known.wanted)
+        if message is not None and not message.subject.startswith(f"{arguments.realm}.call."):
+            return (), known  # only calls for bids are jobs
+        found = read_decisions(await decisions)
+        return found, known if arguments.tree or not found else None
+    finally:
+        for task in (decisions, chain):
+            task.cancel()
+        await asyncio.gather(decisions, chain, return_exceptions=True)
+
+
+async def _chain(link: Link, subject: str, message_id: str, timeout_s: float) -> Chain:
+    chain = Chain(message_id)
+    while questions := chain.questions():
+        for told in await asyncio.gather(*(link.collect(subject, each, timeout_s=timeout_s) for each in questions)):
+            chain.take(told)
+    return chain
