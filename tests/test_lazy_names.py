@@ -120,7 +120,7 @@ def test_a_plain_node_imports_only_what_it_uses() -> None:
         "agentbus.runtime._executor",
         "agentbus.runtime._durable_worker",
         "agentbus.runtime._lifecycle_hooks",
-        "agentbus.runtime._periodic_tasks",
+        "agentbus.runtime._background_tasks",
         "agentbus.transports.embedded._server",
         "rich",
         "structlog",

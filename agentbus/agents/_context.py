@@ -29,8 +29,6 @@ from ._requests import Speaker
 
 R = TypeVar("R")
 
-Surroundings = AgentView  # the former name
-
 
 @dataclass(frozen=True, slots=True)
 class Delivery:

@@ -16,8 +16,7 @@ from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
 from ._call_validation import check_team, is_number, rule_of
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._deadline import check
-from ._sender_base import Sender
+from ._sender_base import Sender, check_time_left
 
 if TYPE_CHECKING:
     from ..bidding._buyer import Delegation
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound=Message)
 
 
-class Delegating(Sender):
+class DelegationMixin(Sender):
     """Jobs that agents bid for."""
 
     __slots__ = ()
@@ -144,7 +143,7 @@ class Delegating(Sender):
                 raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
             check_duration(name, seconds or 0.0)
         timeout_s = self._timeout_s(deadline_s, "deadline_s")
-        check(full_name(job), self._remaining_s())
+        check_time_left(full_name(job), self._remaining_s())
         if timeout_s <= 0:
             raise DeadlineExceeded(f"{full_name(job)}: deadline_s={timeout_s:g} leaves no time: nothing was offered")
         return Delegation(

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from ..observability._active_agents import Activity
     from ..observability._counters import NodeStatistics
     from ..peers import Electorate, PeerView
-    from ..runtime._behavior_worker import Worker
-    from ..runtime._failure_reports import Reporting
-    from ..runtime._shared_subscriptions import Routes
+    from ..runtime._behavior_worker import BehaviorWorker
+    from ..runtime._failure_reports import FailureReporter
+    from ..runtime._shared_subscriptions import SharedSubscriptions
     from ._agent import Agent
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
@@ -47,7 +47,7 @@ class AgentView(Protocol):
 
     name: str
     port: Port
-    workers: dict[str, Worker]
+    workers: dict[str, BehaviorWorker]
 
     @property
     def node(self) -> str:
@@ -70,7 +70,7 @@ class AgentView(Protocol):
         ...
 
     @property
-    def reporting(self) -> Reporting:
+    def reporting(self) -> FailureReporter:
         """The node's rate-limited log of failures and losses."""
         ...
 
@@ -149,7 +149,7 @@ class AgentView(Protocol):
         """What the agent hears, answers and does on a schedule."""
         ...
 
-    def worker_of(self, spec: OnSpec | RpcSpec) -> Worker:
+    def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:
         """The worker of a behavior."""
         ...
 
@@ -168,11 +168,11 @@ class NodeView(Protocol):
     name: str
     epoch: int
     subjects: Subjects
-    routes: Routes
+    routes: SharedSubscriptions
     streams: DurableStreams
     stream_watch: StreamMonitor
     middleware: tuple[Middleware, ...]
-    reporting: Reporting
+    reporting: FailureReporter
     content_door: Door
 
     @property

@@ -24,8 +24,7 @@ from ..messaging._serialization import full_name
 from ..transports._interface import Stored
 from ._call_validation import check_recipient
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._deadline import check
-from ._sender_base import Sender
+from ._sender_base import Sender, check_time_left
 
 if TYPE_CHECKING:
     from ..messaging._durable_publisher import DurableEventWriter
@@ -123,7 +122,7 @@ def _as_async(function: Any) -> Any:
     return function
 
 
-class Telling(Sender):
+class PublishMixin(Sender):
     """Events: to all that listen, or to one agent."""
 
     __slots__ = ()
@@ -196,7 +195,7 @@ class Telling(Sender):
         if durable:
             lane = port.durable_lane(message, topic, hops)
             if (remaining := self._remaining_s()) is not None:
-                check(f"{lane.type_name}, which is not stored", remaining, StorageFailed)
+                check_time_left(f"{lane.type_name}, which is not stored", remaining, StorageFailed)
             try:
                 return await port.store_in(lane, message, cause, self._timeout_s(timeout_s))
             except PayloadTooLarge:

@@ -21,16 +21,15 @@ from ..messaging._serialization import full_name
 from ._behavior_specs import Endpoint
 from ._call_validation import is_number, names_of, names_stream, pair_of, route_to
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._deadline import check, explain
-from ._publishing import Telling
-from ._sender_base import TIMEOUT_S, Sender
-from ._streaming_requests import Streaming
+from ._publishing import PublishMixin
+from ._sender_base import TIMEOUT_S, Sender, check_time_left, explain_deadline
+from ._streaming_requests import StreamMixin
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 
-class Asking(Sender):
+class RequestMixin(Sender):
     """Requests that one message answers."""
 
     __slots__ = ()
@@ -185,7 +184,7 @@ class Asking(Sender):
             words: dict[str, Any] = {"timeout_s": timeout_s, "at_least": at_least, "at_most": at_most, "budget": budget}
             return await in_loop(port, partial(self.gather, message, kind, to=names, **words))
         hops, cause = self._paid(budget)
-        check(full_name(message), self._remaining_s())
+        check_time_left(full_name(message), self._remaining_s())
         timeout, queue_s = self._patience(timeout_s)
         asking = PATIENT if queue_s else TIMED
         if names is not None:
@@ -195,13 +194,13 @@ class Asking(Sender):
             routes = port.route(subject, message, kind, hops, alone=True, asking=asking)
         found = await port.gather(routes, message, timeout, cause, at_least=at_least, at_most=at_most, queue_s=queue_s)
         for error in found.failures.values():
-            explain(error, self._remaining_s())
+            explain_deadline(error, self._remaining_s())
         if not found and found.failures and all(map(names_stream, found.failures.values())):
             raise next(iter(found.failures.values()))
         return found
 
 
-class Speaker(Telling, Asking, Streaming):
+class Speaker(PublishMixin, RequestMixin, StreamMixin):
     """The methods of a context and of a node that send messages. Other threads and event loops may call them, too."""
 
     __slots__ = ()

@@ -11,14 +11,40 @@ from google.protobuf.message import Message
 
 from .. import _late as late
 from .._subjects import check_name
-from ..errors import DeadlineExceeded
+from ..errors import AgentBusError, DeadlineExceeded
 from ..messaging._batching import MessageBatch
 from ..messaging._budget_references import PaymentFactory
 from ..messaging._port import QUEUE_S, LaneKey, Port
 from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
 from ._call_validation import USUAL_S, check_timeout
-from ._deadline import check, explain
+
+OVER_S = 0.01
+"""Seconds: with no more than that left, the time of a request is over."""
+_PASSED = (
+    "the caller's own deadline has passed (ctx.deadline_s): work after the answer needs the node, or the ctx of an "
+    "@every or @lifespan method"
+)
+
+
+def check_time_left(what: str, remaining_s: float | None, error: type[AgentBusError] = DeadlineExceeded) -> None:
+    """Raises the error if the caller's own request leaves no time for a call. `remaining_s` is as for `explain_deadline`."""
+    if remaining_s is not None and remaining_s <= 0:
+        raise error(f"{what}: {_PASSED}")
+
+
+def explain_deadline(error: BaseException, remaining_s: float | None) -> None:
+    """Says in the text of a call's error that the time of the caller's own request has ended it, if it has.
+
+    Args:
+        error: what the call has ended with.
+        remaining_s: seconds that the caller's own request has left now; None if it handles none.
+    """
+    if isinstance(error, DeadlineExceeded) and remaining_s is not None and remaining_s <= OVER_S:
+        text = str(error)
+        if _PASSED not in text:
+            error.args = (f"{text}: {_PASSED}",)
+
 
 T = TypeVar("T")
 
@@ -90,7 +116,7 @@ class Sender(ABC):
     def _least(self, asked: float | None, what: str) -> float:
         """The longest time for an answer in parts, or infinity. Raises `DeadlineExceeded` if none is left."""
         remaining = self._remaining_s()
-        check(what, remaining)
+        check_time_left(what, remaining)
         return min((limit for limit in (asked, remaining) if limit is not None), default=inf)
 
     async def _writable(self) -> None:
@@ -99,9 +125,9 @@ class Sender(ABC):
 
     async def _in_own_time(self, what: str, ask: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Makes a call that the time of the caller's own request may end. Its error says so then."""
-        check(what, self._remaining_s())
+        check_time_left(what, self._remaining_s())
         try:
             return await ask()
         except DeadlineExceeded as error:
-            explain(error, self._remaining_s())
+            explain_deadline(error, self._remaining_s())
             raise

@@ -19,7 +19,7 @@ from ..messaging._request_call import parse_reply
 from ..messaging._serialization import LARGE_TYPE, MessageId, full_name
 from ..messaging._stream_reader import ChunkQueue, ResponderStream, StreamingCall
 from ._cross_thread_calls import in_loop, is_elsewhere
-from ._deadline import explain
+from ._sender_base import explain_deadline
 
 R = TypeVar("R", bound=Message)
 
@@ -27,14 +27,14 @@ Ask = Callable[[ChunkQueue], list[StreamingCall]]
 Delegate = Callable[[], Awaitable[tuple[StreamingCall, "late.Deal[Any]"]]]
 
 
-class _Large(NamedTuple):
+class _LargeChunk(NamedTuple):
     """A part that is larger than the broker takes: what has come in its place."""
 
     flow: ResponderStream
     reference: bytes
 
 
-class _Parts(Generic[R]):
+class _ReplyStream(Generic[R]):
     """What both have in common."""
 
     _written = "async with node.stream(...) as answer:"
@@ -124,7 +124,7 @@ class _Parts(Generic[R]):
     def _outside(self) -> Closed:
         return Closed(f"an answer in parts is read within its block: write `{self._written}`")
 
-    def _take(self) -> tuple[ResponderStream | None, R | AgentBusError | _Large | None]:
+    def _take(self) -> tuple[ResponderStream | None, R | AgentBusError | _LargeChunk | None]:
         """The next part that has come, and its flow; or the end of a flow, with its error."""
         assert self._reading is not None
         flow, kind, payload = self._reading.items.popleft()
@@ -139,7 +139,7 @@ class _Parts(Generic[R]):
         except SchemaMismatch:
             if kind != LARGE_TYPE:
                 raise
-            return flow, _Large(flow, payload)
+            return flow, _LargeChunk(flow, payload)
         on_wait = self._calls[0].on_wait
         if on_wait is not None and isinstance(name := getattr(part, "waits_for", None), str):
             on_wait(self._call_of(flow), name, True)
@@ -149,13 +149,13 @@ class _Parts(Generic[R]):
         """The same, as soon as something has come, and whole."""
         while await self._more():
             flow, part = self._take()
-            if not isinstance(part, _Large):
+            if not isinstance(part, _LargeChunk):
                 return flow, part
             if (whole := await self._whole(part)) is not None:
                 return flow, whole
         return None, None
 
-    async def _whole(self, part: _Large) -> R | None:
+    async def _whole(self, part: _LargeChunk) -> R | None:
         """A part that is larger than the broker takes. None if it can't be had: the end of its answer follows, with the
         error. If this call is cancelled, the next one gets the same part."""
         reading, (flow, reference) = self._reading, part
@@ -205,7 +205,7 @@ class _Parts(Generic[R]):
         return error
 
 
-class Answer(_Parts[R]):
+class Answer(_ReplyStream[R]):
     """One agent's answer in parts: ``async for part in answer``. Made by `stream`.
 
     Attributes:
@@ -222,7 +222,7 @@ class Answer(_Parts[R]):
             _, part = await self._next()
         elif (self._reading is not None and self._reading.items) or await self._more():
             _, part = self._take()
-            if isinstance(part, _Large):
+            if isinstance(part, _LargeChunk):
                 part = await self._whole(part)
                 if part is None:
                     _, part = await self._taken()
@@ -232,12 +232,12 @@ class Answer(_Parts[R]):
             return part
         self._over = True
         if part is not None:
-            explain(part, self._left_s())
+            explain_deadline(part, self._left_s())
             raise self._noted(part)
         raise StopAsyncIteration
 
 
-class Answers(_Parts[R]):
+class Answers(_ReplyStream[R]):
     """Several agents' answers in parts: ``async for sender, part in answers``. Made by `stream_all`.
 
     Attributes:
@@ -261,7 +261,7 @@ class Answers(_Parts[R]):
             if flow is not None and isinstance(part, Message):
                 return flow.source, part
             if isinstance(part, AgentBusError):
-                explain(part, self._left_s())
+                explain_deadline(part, self._left_s())
                 self._failures[flow.source if flow is not None else ""] = part
             elif flow is None:
                 raise StopAsyncIteration

@@ -14,14 +14,14 @@ from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall
 from ._behavior_specs import Endpoint
 from ._call_validation import check_terms, limits_of, names_of, pair_of, route_to
-from ._delegation import Delegating
+from ._delegation import DelegationMixin
 from ._streamed_replies import Answer, Answers
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 
-class Streaming(Delegating):
+class StreamMixin(DelegationMixin):
     """Requests that are answered in parts, those to the winner of a job among them."""
 
     __slots__ = ()

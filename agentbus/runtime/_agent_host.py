@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import inspect
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from functools import lru_cache
+from hashlib import blake2b
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from ..agents._agent import Agent, policy_of
 from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
 from ..agents._middleware import Handler, stack
 from ..observability._counters import NodeStatistics
-from ._behavior_worker import EventWorker, Worker
+from ._behavior_worker import BehaviorWorker
 from ._discovery_protocol import describe
-from ._executor_registry import Workplaces
+from ._event_worker import EventWorker
+from ._executor import ExecutorRegistry
 from ._request_worker import RequestWorker
 from ._stream_writer import in_parts
 
@@ -27,7 +32,24 @@ if TYPE_CHECKING:
     from ..messaging._port import Port
     from ..observability._active_agents import Activity
     from ..peers import Electorate, PeerView
-    from ._failure_reports import Reporting
+    from ._failure_reports import FailureReporter
+
+
+DIGEST_BYTES = 8
+
+
+@lru_cache(maxsize=1024)
+def source_of(kind: type[Agent]) -> str:
+    """A digest of the files that an agent's class is defined in, as they are when it is first hosted; empty where there
+    are none, as in a notebook."""
+    digest = blake2b(digest_size=DIGEST_BYTES)
+    for each in kind.__mro__[: kind.__mro__.index(Agent)]:
+        try:
+            digest.update(Path(inspect.getfile(each)).read_bytes())
+        except (OSError, TypeError):
+            return ""
+    return digest.hexdigest()
+
 
 State = Literal["new", "starting", "running", "restarting", "stopping", "stopped", "failed"]
 
@@ -53,7 +75,7 @@ class AgentHost(ABC):
         self.agent = agent
         self.state: State = "new"
         self.running = self.ended = False
-        self.workers: dict[str, Worker] = {}
+        self.workers: dict[str, BehaviorWorker] = {}
         self._log: FilteringBoundLogger | None = None
         self._rng: random.Random | None = None
 
@@ -96,7 +118,7 @@ class AgentHost(ABC):
         return self._log
 
     @property
-    def reporting(self) -> Reporting:
+    def reporting(self) -> FailureReporter:
         return self._node.reporting
 
     @property
@@ -108,7 +130,7 @@ class AgentHost(ABC):
     @property
     def working(self) -> int:
         """See `Context.working`."""
-        return self.port.bus.shared(Workplaces).of(self.name).taken
+        return self.port.bus.shared(ExecutorRegistry).of(self.name).taken
 
     async def work(
         self,
@@ -119,7 +141,7 @@ class AgentHost(ABC):
         deadline_s: float | None,
         owner: Handled | None = None,
     ) -> Any:
-        place, limit = self.port.bus.shared(Workplaces).of(self.name), self.agent.work_limit
+        place, limit = self.port.bus.shared(ExecutorRegistry).of(self.name), self.agent.work_limit
         return await place.work(
             function, args, process=process, takes_s=takes_s, limit=limit, deadline_s=deadline_s, owner=owner
         )
@@ -157,7 +179,7 @@ class AgentHost(ABC):
             else:
                 self.workers[key] = self._worker(spec, handler)
 
-    def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> Worker:
+    def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> BehaviorWorker:
         if isinstance(spec, OnSpec):
             if spec.durable:
                 from ._durable_worker import DurableWorker
@@ -165,16 +187,16 @@ class AgentHost(ABC):
                 return DurableWorker(self, spec, handler)
             return EventWorker(self, spec, handler)
         if spec.approval:
-            from ._approval_worker import ApprovedWorker
+            from ._approval_worker import ApprovalWorker
 
-            return ApprovedWorker(self, spec, handler)
+            return ApprovalWorker(self, spec, handler)
         return RequestWorker(self, spec, handler)
 
     @property
     def behaviors(self) -> Behaviors:
         return type(self.agent).behaviors
 
-    def worker_of(self, spec: OnSpec | RpcSpec) -> Worker:
+    def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:
         """The worker of a behavior."""
         return self.workers[self._key(spec)]
 

@@ -3,29 +3,100 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from functools import cache
+from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from .._subjects import check_name
 from ..agents._agent import Agent, default_name, is_hosted
 from ..approvals import ApprovalDesk
-from ..errors import AgentExists, AgentNotFound, ConfigurationError, NotConnected, Unauthorized
+from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
 from ..limits import Watcher
-from ._agent_runner import AgentCell
-from ._agent_validation import check_agent
-from ._fork_detection import nodes
-from ._notebook_duplicates import left_behind
-from ._provider_roles import plays
+from ._agent_runner import AgentRunner
+from ._duplicate_agents import left_behind
+from ._node_state import nodes
 
 if TYPE_CHECKING:
     from ..agents._supervision import Supervision
     from ._node import Node
 
+
+def check_agent(given: object, call: str, *, alone: bool = False) -> None:
+    """Raises `DefinitionError` unless the value is an agent.
+
+    Args:
+        given: the value.
+        call: how it is passed, ``run(...)`` say: the dots stand for the agents.
+        alone: only one can be passed there.
+    """
+    if isinstance(given, Agent):
+        return
+    if isinstance(given, type):
+        cause = f"{given.__name__} is a class, not an agent"
+        if not issubclass(given, Agent):
+            raise DefinitionError(f"{cause}, and does not inherit from Agent: write `class {given.__name__}(Agent)`")
+    elif isinstance(given, str) and "://" in given:
+        cause = "a URL is not an agent, and is passed as url="
+    else:
+        cause = f"a value of type {type(given).__name__} is not an agent"
+    agents = _written(given) or ["MyAgent()"]
+    raise DefinitionError(f"{cause}: write {call.replace('...', agents[0] if alone else ', '.join(agents))}")
+
+
+def check_agents(given: object) -> None:
+    """Raises `DefinitionError` unless the value is a sequence of agents or a mapping from name to agent. The agents of
+    an iterator are checked when the node adds them."""
+    if isinstance(given, Mapping):
+        for name, agent in cast("Mapping[object, object]", given).items():
+            check_agent(agent, f"agents={{{name if isinstance(name, str) else 'name'!r}: ...}}", alone=True)
+    elif isinstance(given, Agent):
+        raise DefinitionError(f"agents= takes a list: write agents=[{_written(given)[0]}]")
+    elif isinstance(given, str) or not isinstance(given, Iterable):
+        check_agent(given, "agents=[...]")
+    elif isinstance(given, Sequence):
+        for agent in cast("Sequence[object]", given):
+            check_agent(agent, "agents=[...]")
+
+
+def check_url(given: object) -> None:
+    """Raises `ConfigurationError` unless the value is a URL. Most often it is an agent."""
+    if given is None or isinstance(given, str):
+        return
+    if agents := _written(given):
+        raise DefinitionError(f"Node takes a URL first: write Node(agents=[{', '.join(agents)}])")
+    raise ConfigurationError(f"url={given!r} is not a text: write 'nats://localhost:4222', say")
+
+
+def _written(given: object) -> list[str]:
+    """The agents in the given value, as a program would write them."""
+    if isinstance(given, Mapping):
+        given = list(cast("Mapping[object, object]", given).values())
+    if isinstance(given, list | tuple | set | frozenset):
+        return [name for each in cast("Iterable[object]", given) for name in _written(each)]
+    kind = given if isinstance(given, type) else type(given)
+    return [f"{kind.__name__}()"] if issubclass(kind, Agent) else []
+
+
+T = TypeVar("T")
+
+
+def plays(agent: object, role: type[T]) -> TypeGuard[T]:
+    """Whether an agent has the methods of a Protocol. `isinstance` says the same, but takes 20 us for it. Most agents
+    lack even the first method."""
+    return hasattr(agent, _first_method(role)) and isinstance(agent, role)
+
+
+@cache
+def _first_method(role: type) -> str:
+    return next(name for name in vars(role) if not name.startswith("_"))
+
+
 EVENTS_S = 0.5
 """Seconds of a stop in which live events that wait are still handled."""
 
 
-class HostedAgents:
+class AgentRegistry:
     """One node's.
 
     Args:
@@ -40,7 +111,7 @@ class HostedAgents:
         self._node = node
         self.drain_s = drain_s
         self._ends: set[asyncio.Task[None]] = set()  # of single agents: their stop hooks run there
-        self.cells: dict[str, AgentCell] = {}
+        self.cells: dict[str, AgentRunner] = {}
 
     async def add(self, agent: Agent, name: str | None, supervision: Supervision | None) -> None:
         """Starts an agent: see `Node.add`."""
@@ -54,7 +125,7 @@ class HostedAgents:
         if is_hosted(agent):
             raise AgentExists(f"this instance of {type(agent).__name__} is hosted already: make one for each name")
         self._check_approvals(name, agent)
-        cell = AgentCell(node, node.port.named(name), agent, supervision)
+        cell = AgentRunner(node, node.port.named(name), agent, supervision)
         self.cells[name] = cell
         if other := left_behind(nodes, node, name, agent):
             node.log.warning(
@@ -84,7 +155,7 @@ class HostedAgents:
                 "has no desk to ask at: add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
             )
 
-    def find(self, name: str) -> AgentCell:
+    def find(self, name: str) -> AgentRunner:
         """The agent of that name. Raises `AgentNotFound`."""
         cell = self.cells.get(name)
         if cell is None:
@@ -98,7 +169,7 @@ class HostedAgents:
 
     # -- the end of one, or all ------------------------------------------------------------------------------------
 
-    async def remove(self, cell: AgentCell) -> None:
+    async def remove(self, cell: AgentRunner) -> None:
         """Stops an agent: see `Node.remove`."""
         cell.begin_stop()
         cell.refuse_waiting()
@@ -107,7 +178,7 @@ class HostedAgents:
         if not cell.runs(asyncio.current_task()):
             await asyncio.shield(removal)
 
-    async def _remove(self, cell: AgentCell) -> None:
+    async def _remove(self, cell: AgentRunner) -> None:
         if tasks := cell.tasks():
             await asyncio.wait(tasks, timeout=self.drain_s)
         await cell.end()
@@ -152,7 +223,7 @@ class HostedAgents:
         if bus.departures is not None:
             await bus.departures.end(deadline - loop.time())
 
-    def _ending(self, cell: AgentCell) -> asyncio.Task[None]:
+    def _ending(self, cell: AgentRunner) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(cell.end(), name=f"{cell.name}: end")
         self._keep(task)
         return task

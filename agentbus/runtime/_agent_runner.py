@@ -19,18 +19,17 @@ from ..agents._agent import Agent, mark_hosted, renew
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
 from ..observability._counters import AgentStatistics, Counters
-from ._agent_host import AgentHost, State
-from ._behavior_worker import EventWorker, failure_of, let_go, settle
-from ._dispatcher import Intake
-from ._executor_registry import Workplaces
-from ._source_digest import source_of
+from ._agent_host import AgentHost, State, source_of
+from ._dispatcher import Dispatcher
+from ._event_worker import EventWorker
+from ._executor import ExecutorRegistry
+from ._task_errors import failure_of, let_go, settle
 
 if TYPE_CHECKING:
     from ..agents._host_protocols import NodeView
     from ..messaging._port import Port
-    from ._background_task import Companion
-    from ._lifecycle_hooks import Life
-    from ._periodic_tasks import Ticker
+    from ._background_tasks import BackgroundTask, PeriodicTask
+    from ._lifecycle_hooks import LifecycleHooks
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler has to end. Stop hooks and lifespans have this time or `drain_s`, the longer one."""
@@ -47,7 +46,7 @@ def _checked(policy: object, agent: str) -> Supervision:
     return policy
 
 
-class AgentCell(AgentHost):
+class AgentRunner(AgentHost):
     """Hosts one agent.
 
     Args:
@@ -76,11 +75,11 @@ class AgentCell(AgentHost):
         self._policy = _checked(supervision or agent.supervision, port.source)
         self.restart_count = 0
         self._restarts: tuple[float, ...] = ()
-        self._intake = Intake(self, node)
-        self._tickers: tuple[Ticker, ...] = ()
+        self._intake = Dispatcher(self, node)
+        self._tickers: tuple[PeriodicTask, ...] = ()
         self._lifecycle: asyncio.Task[None] | None = None
-        self._life: Life | None = None  # of the instance, until its last method has run
-        self._companions: tuple[Companion, ...] = ()
+        self._life: LifecycleHooks | None = None  # of the instance, until its last method has run
+        self._companions: tuple[BackgroundTask, ...] = ()
         self.ticks: dict[str, Counters] = {}
 
     def _become(self, state: State, *, draining: bool = False) -> None:
@@ -145,10 +144,10 @@ class AgentCell(AgentHost):
                     self._bind()
                     step = "on_start"
                 if self.behaviors.has_life:
-                    from ._lifecycle_hooks import Life
+                    from ._lifecycle_hooks import LifecycleHooks
 
                     closing_s = max(HOOK_S, self._node.drain_s)
-                    self._life = Life(self, self.agent, self._failed_at_last, self._broke, HOOK_S, closing_s)
+                    self._life = LifecycleHooks(self, self.agent, self._failed_at_last, self._broke, HOOK_S, closing_s)
                     await self._life.begin(self._policy.start_s, clean=rebuild or not first)
                 return
             except BaseException as raised:  # the constructor may raise anything, too
@@ -180,17 +179,17 @@ class AgentCell(AgentHost):
     def _run(self) -> None:
         self._become("running")
         if self.behaviors.every:
-            from ._periodic_tasks import Ticker
+            from ._background_tasks import PeriodicTask
 
             self._tickers = tuple(
-                Ticker(self, spec, getattr(self.agent, spec.name), self.ticks.setdefault(spec.name, Counters()))
+                PeriodicTask(self, spec, getattr(self.agent, spec.name), self.ticks.setdefault(spec.name, Counters()))
                 for spec in self.behaviors.every
             )
         if beside := [spec.name for spec in self.behaviors.lifespans if spec.beside]:
-            from ._background_task import Companion
+            from ._background_tasks import BackgroundTask
 
             self._companions = tuple(
-                Companion(self, name, getattr(self.agent, name), self._returned, self._companion_failed)
+                BackgroundTask(self, name, getattr(self.agent, name), self._returned, self._companion_failed)
                 for name in beside
             )
         for worker in self.workers.values():
@@ -228,7 +227,7 @@ class AgentCell(AgentHost):
         if self.state == "failed":
             self._lifecycle = loop.create_task(self._end_instance(), name=f"{self.name}: end")
 
-    def _returned(self, companion: Companion) -> None:
+    def _returned(self, companion: BackgroundTask) -> None:
         """An agent's own loop has come to its end, and its node ends with it."""
         if self.state == "running":
             self.log.warning(
@@ -238,7 +237,7 @@ class AgentCell(AgentHost):
             )
             self._node.agent_ended(self.name, None, escalate=True)
 
-    def _companion_failed(self, companion: Companion, error: Exception) -> float | None:
+    def _companion_failed(self, companion: BackgroundTask, error: Exception) -> float | None:
         """Says after how many seconds an agent's own loop begins again; None if it doesn't, or the whole agent does.
         An external cause, such as a lost connection, ends no agent."""
         if self.state != "running" or (self._policy.on_failure == "restart" and not isinstance(error, AgentBusError)):
@@ -391,7 +390,7 @@ class AgentCell(AgentHost):
         if self._life is not None:
             self._life.abort()
             self._life = None
-        self.port.bus.shared(Workplaces).close(self.name)
+        self.port.bus.shared(ExecutorRegistry).close(self.name)
         if self._lifecycle is not None:
             self._lifecycle.cancel()
         self._intake.end()
@@ -406,7 +405,7 @@ class AgentCell(AgentHost):
             await life.end()
             if self._life is life:
                 self._life = None
-        self.port.bus.shared(Workplaces).close(self.name)
+        self.port.bus.shared(ExecutorRegistry).close(self.name)
 
     # -- statistics ------------------------------------------------------------------------------------------------
 

@@ -34,10 +34,7 @@ MAX_BYTES = 256 * 1024
 """Of a request that a person is to approve: it has to be shown whole."""
 
 
-Approving = AgentView  # the former name
-
-
-class _Held:
+class _PendingApproval:
     """A call that waits for a person."""
 
     __slots__ = ("inbound", "withdraw")
@@ -47,7 +44,7 @@ class _Held:
         self.withdraw: Callable[[], None] | None = None
 
 
-class ApprovedWorker(RequestWorker):
+class ApprovalWorker(RequestWorker):
     """Runs an `@rpc` whose requests need an approval."""
 
     __slots__ = ("_approving", "_held")
@@ -55,7 +52,7 @@ class ApprovedWorker(RequestWorker):
     def __init__(self, host: AgentView, spec: RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self._approving = host
-        self._held: set[_Held] = set()
+        self._held: set[_PendingApproval] = set()
 
     def offer(self, inbound: Inbound) -> None:
         """Asks for each message of a frame that is accepted. Approved messages come to the mailbox later."""
@@ -90,7 +87,7 @@ class ApprovedWorker(RequestWorker):
             self.take_in(inbound)  # which says that the agent is gone
             return
         desk = self._approving.approvals
-        held = _Held(inbound)
+        held = _PendingApproval(inbound)
         try:
             message = self.parse(inbound, 0)
             if not self._asks_for(message):
@@ -147,7 +144,7 @@ class ApprovedWorker(RequestWorker):
             causes=tuple(dict.fromkeys(filter(None, causes))),
         )
 
-    def _settler(self, held: _Held) -> Settle:
+    def _settler(self, held: _PendingApproval) -> Settle:
         def settle(error: AgentBusError | None) -> None:
             if held not in self._held:
                 return
@@ -161,7 +158,7 @@ class ApprovedWorker(RequestWorker):
 
         return settle
 
-    def _note(self, what: str, held: _Held, why: object) -> None:
+    def _note(self, what: str, held: _PendingApproval, why: object) -> None:
         """Records the decision for ``agentbus why`` and for logs. A foreign client's call has no id, and is not
         recorded."""
         frame, host, spec = held.inbound.frame, self.host, self.spec

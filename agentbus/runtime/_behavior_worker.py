@@ -16,20 +16,17 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Iterator
-from operator import length_hint
+from collections.abc import Collection
 from typing import cast
 
 from google.protobuf.message import DecodeError, Message
 
 from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._context import Context
 from ..agents._host_protocols import AgentView
 from ..agents._middleware import Handler
 from ..bidding._job_records import JobRecords
-from ..errors import AgentBusError, SchemaMismatch, Unauthorized, said
+from ..errors import SchemaMismatch, Unauthorized, said
 from ..limits import FLOOD, Bucket, Buckets, Limits
 from ..messaging._accepted_requests import HandlerTask
 from ..messaging._inbound_message import Inbound
@@ -37,10 +34,8 @@ from ..messaging._serialization import full_name, parse_json
 from ..observability._counters import Counters
 from ._context_vars import CleanContexts
 from ._fair_mailbox import FairMailbox
-from ._keyed_queue import KeyTurns
+from ._keyed_queue import KeyedQueue
 from ._mailbox import Mailbox, part
-
-Host = AgentView  # the former name
 
 SLICE_S = 0.002
 """How long a worker whose handlers never wait may keep the event loop, seconds."""
@@ -48,67 +43,9 @@ SLICE_S = 0.002
 
 SENDERS = 4096
 """Senders of too much that are remembered."""
-LOOK = 16
-"""Messages of a frame after which the clock is looked at."""
-_NOTHING: Iterator[bytes] = iter(())
-"""What is left of no frame."""
 
 
-_references: Callable[[object], int] = getattr(sys, "getrefcount", lambda _: sys.maxsize)
-
-
-def _alone() -> int:
-    thing = object()
-    return _references(thing)
-
-
-ALONE = _alone()
-"""What Python counts for an object of one local variable: 2, and 1 from Python 3.14 on."""
-
-
-def failure_of(raised: BaseException) -> Exception | None:
-    """Classifies an exception that an agent's code has raised.
-
-    Returns:
-        The exception itself; a `RuntimeError` in place of other `BaseException`s, such as the `CancelledError` of
-        another task; None if this task is being cancelled or the program ends: raise it again.
-    """
-    if isinstance(raised, Exception):
-        return raised
-    if isinstance(raised, KeyboardInterrupt | SystemExit | GeneratorExit):
-        return None
-    if isinstance(raised, asyncio.CancelledError):
-        task = asyncio.current_task()
-        if task is None or task.cancelling():
-            return None
-        failure = RuntimeError("a CancelledError that was not its own: it awaited a task that was cancelled elsewhere")
-    else:
-        failure = RuntimeError(f"{type(raised).__name__}: {said(raised)}")
-    failure.__cause__ = raised
-    return failure
-
-
-async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[asyncio.Task[None]]:
-    """Waits until cancelled tasks have ended, but for its own; their failures were reported where they happened.
-    Returns those that go on."""
-    waiting = [task for task in tasks if task is not asyncio.current_task()]
-    if not waiting:
-        return set()
-    _, going_on = await asyncio.wait(waiting, timeout=timeout_s)
-    return going_on
-
-
-def let_go(task: asyncio.Task[None]) -> None:
-    """Lets the program end although a task ignores its cancellation. `asyncio.run` would wait for it for ever. So would
-    Python, which throws such an exception into coroutines that it collects. A permanent reference prevents that."""
-    asyncio.tasks._unregister_task(task)  # pyright: ignore
-    if sys.implementation.name == "cpython":
-        import ctypes
-
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(task))
-
-
-class Worker(ABC):
+class BehaviorWorker(ABC):
     """Runs one behavior.
 
     Args:
@@ -147,7 +84,7 @@ class Worker(ABC):
         rate = spec.rate or (limits.per_sender if limits is not None and spec.overflow != "block" else None)
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
         self.tasks: dict[asyncio.Task[None], HandlerTask | None] = {}
-        self.turns: KeyTurns | None = None
+        self.turns: KeyedQueue | None = None
         self._watches_queue = False  # whether `_saturated` has been called for the present queue
         self._fresh: set[asyncio.Task[None]] | None = None  # of these, those that have taken nothing yet
         self.contexts = host.port.bus.shared(CleanContexts)
@@ -357,150 +294,6 @@ class Worker(ABC):
     async def _run(self, context: contextvars.Context) -> None:
         """Handles waiting messages until the mailbox is empty, the host has stopped, or a message has changed
         `context`, in which this runs."""
-
-
-class EventWorker(Worker):
-    """Runs an `@on`. A failed event is lost, counted.
-
-    `mailbox.size` counts the messages of the frame in hand until `_settle`, which subtracts those that have begun. To
-    do so for each message would take a twentieth of its time.
-    """
-
-    __slots__ = ("_dropped_at_stop", "_left", "_unsettled")
-
-    def __init__(self, host: AgentView, spec: OnSpec | RpcSpec, handler: Handler) -> None:
-        super().__init__(host, spec, handler)
-        self._left = _NOTHING  # of the frame in hand: those that have not begun
-        self._unsettled = 0  # how many there were at the last `_settle`
-        self._dropped_at_stop: int | None = None  # None unless the agent is stopping
-
-    def _settle(self) -> None:
-        left = length_hint(self._left)
-        self.mailbox.size -= self._unsettled - left
-        self._unsettled = left
-
-    def take_in(self, inbound: Inbound) -> None:
-        self._settle()
-        super().take_in(inbound)
-
-    @property
-    def waiting(self) -> int:
-        self._settle()
-        return self.mailbox.size
-
-    def begin_stop(self) -> None:
-        self._dropped_at_stop = self._dropped_at_stop or 0
-
-    def end_stop(self) -> None:
-        count, self._dropped_at_stop = self._dropped_at_stop, None
-        if count:
-            self.host.reporting.dropped_at_stop(self.host.name, self.spec.name, count)
-
-    def reject(self, inbound: Inbound, places: range, why: str) -> None:
-        if self._dropped_at_stop is None:
-            super().reject(inbound, places, why)
-        else:
-            self.counters.dropped += len(places)
-            self._dropped_at_stop += len(places)
-
-    def halt(self, why: str) -> None:
-        self.mailbox.halted = True
-        super().halt(why)
-
-    async def _run(self, context: contextvars.Context) -> None:
-        loop, mailbox = self.host.port.bus.loop, self.mailbox
-        start, clean = loop.time(), context.copy()
-        while mailbox.waiting and self.host.running and not mailbox.halted:
-            # A whole frame at once is faster. Single messages are taken if several tasks share a frame, or if the
-            # mailbox must be able to drop the rest of it.
-            if self.spec.concurrency == 1 and self.spec.overflow != "drop_oldest":
-                inbound, first = mailbox.take_frame()
-                payloads = inbound.frame.payloads
-                self._left = left = iter(payloads[first:] if first else payloads)
-                self._unsettled = len(payloads) - first
-                try:
-                    await self._frame(inbound, first, left, context, clean)
-                finally:
-                    self._settle()
-                    self._unsettled, self._left = 0, _NOTHING
-                    mailbox.give_back(inbound, len(payloads) - length_hint(left))
-            else:
-                inbound, index = mailbox.take()
-                single = part(inbound, range(index, index + 1))
-                await self._frame(single, 0, iter(single.frame.payloads), context, clean)
-            if not self.contexts.unchanged(context, clean):
-                break
-            if loop.time() - start > SLICE_S:
-                await asyncio.sleep(0)
-                start = loop.time()
-        if mailbox.halted:
-            self.reject_waiting("its agent is stopping")
-
-    async def _frame(
-        self,
-        inbound: Inbound,
-        first: int,
-        left: Iterator[bytes],
-        context: contextvars.Context,
-        clean: contextvars.Context,
-    ) -> None:
-        """Handles the messages `left` of a frame, the next of which is at `first`. Leaves the rest when the host stops,
-        or when a message has changed the context."""
-        host, counters, mailbox = self.host, self.counters, self.mailbox
-        time = host.port.bus.loop.time
-        parse = self.spec.type.FromString if inbound.foreign != "json" else None
-        counts = self.contexts.counts
-        began = turn = time()
-        look, index, missed = first + LOOK, first - 1, 0
-        ctx: Context | None = None
-        try:
-            for index, payload in enumerate(left, first):
-                try:
-                    message = parse(payload) if parse else self.parse(inbound, index)
-                except (DecodeError, SchemaMismatch) as error:
-                    if isinstance(error, DecodeError):
-                        self.malformed()
-                    missed += 1
-                    continue
-                try:
-                    # A context for each message takes a sixth of an event's time. One that nobody has kept, as
-                    # its references tell, serves the next message of the frame, too.
-                    if ctx is None or _references(ctx) > ALONE:
-                        ctx = Context(host, inbound, index)
-                    else:
-                        ctx._index = index  # pyright: ignore[reportPrivateUsage]
-                    handler = self.handler  # called as a method, it would be looked for among those of the class first
-                    await handler(message, ctx)
-                except BaseException as raised:
-                    missed += 1
-                    error = failure_of(raised)
-                    if error is None:  # this task is being cancelled
-                        self.reject(inbound, range(index, index + 1), "its handler was cancelled")
-                        raise
-                    if isinstance(error, AgentBusError):
-                        counters.refused += 1
-                    else:
-                        counters.failed += 1
-                    self.failed(error)
-                    if not host.running:  # supervision restarts the agent, or has given it up
-                        return
-                try:  # as `CleanContexts.unchanged`, without a call for each message
-                    if context != clean or mailbox.halted:
-                        return
-                except Exception:  # a value that can't be compared
-                    return
-                if counts and not self.contexts.unchanged(context, clean):
-                    return
-                if index >= look:
-                    look += LOOK
-                    if time() - turn > SLICE_S:
-                        await asyncio.sleep(0)
-                        turn = time()
-                        if mailbox.halted or not host.running:
-                            return
-        finally:
-            counters.handled += index + 1 - first - missed
-            counters.busy_s += time() - began
 
 
 def answer(host: AgentView, inbound: Inbound, index: int, outcome: Message | BaseException) -> None:

@@ -28,7 +28,7 @@ from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame, full_name
 from ._behavior_worker import answer
-from ._subcontracting import Reoffers, Won
+from ._subcontracting import Subcontractor, WonJob
 
 if TYPE_CHECKING:
     from ..agents._behavior_specs import PolicySpec
@@ -45,9 +45,6 @@ _TOOK = ("behavior", "price", "payment")
 """The facts that are recorded of each decision."""
 
 _KINDS: dict[str, type[Award | Cancellation]] = {AWARD: Award, CANCELLATION: Cancellation}
-
-
-Bidding = AgentView  # the former name
 
 
 class OpenBid(NamedTuple):
@@ -104,7 +101,7 @@ class Bidder:
         self._engagements: dict[JobKey, Engagement] = {}  # those of them that have not ended
         self._awards = 0
         self._held = 0
-        self._reoffers = Reoffers(host, spec, self._decide, self._keep)
+        self._reoffers = Subcontractor(host, spec, self._decide, self._keep)
 
     @property
     def tasks(self) -> set[asyncio.Task[None]]:
@@ -285,7 +282,7 @@ class Bidder:
         order.engagement = engagement
         order.opened = inbound.opened
         until_s = inbound.received_s + deadlines[0] / 1000 if deadlines else known.expires_s
-        won = Won(key, order, engagement, known.cost, known.weight, until_s)
+        won = WonJob(key, order, engagement, known.cost, known.weight, until_s)
         # Step 4: do it here, unless other awards since the bid have made this agent busy. Then the job costs more than
         # it bid for, and another agent may do it for less.
         in_parts = frame.asking is not None and frame.asking.window  # which can't be passed on
@@ -300,7 +297,7 @@ class Bidder:
         """Whether it does, or is to do, as many jobs as it can at once."""
         return len(self._under_way()) + len(self._reoffers.tasks) >= self._spec.concurrency
 
-    def _keep(self, won: Won) -> None:
+    def _keep(self, won: WonJob) -> None:
         """Does the job here."""
         won.engagement.kept = True
         contract = won.engagement.contract

@@ -3,10 +3,13 @@ caused their messages, and to its own contexts the peers it knows."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
@@ -16,17 +19,70 @@ from ..bidding._decision_history import Decisions, written
 from ..errors import AgentBusError
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
-from ._cause_responder import Explainer
+from ._cause_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
-from ._discovery_responder import RollCall
 
 if TYPE_CHECKING:
     from ..messaging._cause_history import CauseHistory
     from ..transports._interface import Headers, Subscription, Transport
-    from ._agent_runner import AgentCell
+    from ._agent_runner import AgentRunner
+
+if TYPE_CHECKING:
+    from ..transports._interface import Transport
 
 
-class Presence:
+AT_ONCE = 8
+"""Answers in one turn: they take about 1 ms."""
+MAX_QUESTIONS = 64
+"""Questions that may be open; further ones are not answered, as if they had been lost."""
+
+Answer = Callable[[str, int], None]
+"""Answers for the agent of that name; the number is that of all agents that answer."""
+
+
+class DiscoveryResponder:
+    """One node's. Open questions take turns.
+
+    Args:
+        transport: answers wait while it is congested, so that none is lost.
+    """
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._open: deque[tuple[Iterator[str], int, Answer]] = deque()
+        self._task: asyncio.Task[None] | None = None
+
+    def ask(self, names: Sequence[str], answer: Answer) -> None:
+        """Has `answer` called for each name: for the first few at once."""
+        for name in names[:AT_ONCE]:
+            answer(name, len(names))
+        if len(names) <= AT_ONCE or len(self._open) >= MAX_QUESTIONS:
+            return
+        self._open.append((iter(names[AT_ONCE:]), len(names), answer))
+        if self._task is None or self._task.done():
+            self._task = asyncio.get_running_loop().create_task(self._go_on(), name="answers to $SRV")
+
+    def close(self) -> None:
+        """Leaves all questions."""
+        self._open.clear()
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _go_on(self) -> None:
+        with suppress(AgentBusError):  # no link: who has asked sees that answers are missing
+            while self._open:
+                await asyncio.sleep(0)
+                await self._transport.writable()
+                names, count, answer = self._open.popleft()
+                some = list(islice(names, AT_ONCE))
+                for name in some:
+                    answer(name, count)
+                if len(some) == AT_ONCE:
+                    self._open.append((names, count, answer))
+        self._open.clear()
+
+
+class DiscoveryService:
     """One node's. As a `PeerView` it knows what it knows without asking anybody: the node's own running agents.
 
     Args:
@@ -34,7 +90,7 @@ class Presence:
         cells: its agents, by name; read when asked.
     """
 
-    def __init__(self, node: str, realm: str, epoch: int, cells: Mapping[str, AgentCell]) -> None:
+    def __init__(self, node: str, realm: str, epoch: int, cells: Mapping[str, AgentRunner]) -> None:
         self._node = node
         self._realm = realm
         self._epoch = epoch
@@ -44,15 +100,15 @@ class Presence:
         self._transport: Transport | None = None
         self._inboxes_only = False
         self._decisions: Decisions | None = None
-        self._explainer: Explainer | None = None
+        self._explainer: CauseResponder | None = None
         self._subscriptions: list[Subscription] = []
-        self._roll_call: RollCall | None = None
+        self._roll_call: DiscoveryResponder | None = None
         self._started = datetime.fromtimestamp((epoch >> EPOCH_CHANCE_BITS) / 1000, UTC).isoformat()
 
     def open(self, transport: Transport, decisions: Decisions, *, inboxes_only: bool = False) -> None:
         """Begins to answer; if so told, only into inboxes of the realm: whoever asks unsigned may name any subject."""
         self._transport = transport
-        self._roll_call = RollCall(transport)
+        self._roll_call = DiscoveryResponder(transport)
         self._inboxes_only = inboxes_only
         self._decisions = decisions
         why = transport.subscribe(Subjects(self._realm).why(), self._tell_why)
@@ -61,7 +117,7 @@ class Presence:
     def explain(self, causes: CauseHistory) -> None:
         """Also tells what caused the node's messages. Call it after `open`."""
         if self._transport is not None:
-            self._explainer = Explainer(self._node, self._transport, causes)
+            self._explainer = CauseResponder(self._node, self._transport, causes)
 
     def close(self) -> None:
         """Ends answering; a second call does nothing."""
@@ -92,14 +148,14 @@ class Presence:
         """This node's running agent of that name."""
         return self._living.get(name)
 
-    def _peer(self, cell: AgentCell) -> Peer:
+    def _peer(self, cell: AgentRunner) -> Peer:
         return Peer(
             id=PeerId(cell.name, self._epoch),
             node=self._node,
             answers=tuple(full_name(spec.type) for spec in type(cell.agent).behaviors.rpc),
         )
 
-    def info(self, cell: AgentCell) -> AgentInfo:
+    def info(self, cell: AgentRunner) -> AgentInfo:
         """What an agent tells of itself."""
         return AgentInfo(
             name=cell.name,

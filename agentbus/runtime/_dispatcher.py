@@ -21,7 +21,8 @@ from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
 from ..messaging._default_package import warn_of_default_package
 from ..messaging._serialization import Pace, full_name, parse_json
-from ._behavior_worker import EventWorker, Worker, answer
+from ._behavior_worker import BehaviorWorker, answer
+from ._event_worker import EventWorker
 from ._replica_probe import ReplicaProbe
 
 if TYPE_CHECKING:
@@ -37,10 +38,7 @@ UNKNOWN = Rate(per_s=100.0, burst=100)
 """How many "no such behavior" answers one sender gets, on nodes with `Limits`."""
 
 
-Listening, Realm = AgentView, NodeView  # the former names
-
-
-class Intake:
+class Dispatcher:
     """The subscriptions of one agent.
 
     Args:
@@ -72,7 +70,7 @@ class Intake:
         self._cancels: tuple[Cancel, ...] = ()
         self._bidders: tuple[Bidder, ...] = ()
         self._consumptions: tuple[Consumption, ...] = ()
-        self._answering: dict[str, Worker] | None = None  # by the type of request; made for the first one
+        self._answering: dict[str, BehaviorWorker] | None = None  # by the type of request; made for the first one
         limits = host.port.bus.limits
         self._unknown = Buckets(UNKNOWN, limits.senders) if limits is not None else None
         self._probe: ReplicaProbe | None = None
@@ -120,15 +118,15 @@ class Intake:
 
     async def _consume(self, spec: OnSpec) -> None:
         """Begins to hear durable events."""
-        from ._durable_consumer import DurableIntake
+        from ._durable_consumer import DurableConsumer
         from ._durable_worker import DurableWorker
 
         worker = self._host.worker_of(spec)
         assert isinstance(worker, DurableWorker)
-        begun = await DurableIntake(self._host.port.bus, self._realm, spec, self._topic(spec), worker).begin()
+        begun = await DurableConsumer(self._host.port.bus, self._realm, spec, self._topic(spec), worker).begin()
         self._consumptions += tuple(begun)
 
-    def _bid(self, worker: Worker, spec: PolicySpec, name: str) -> None:
+    def _bid(self, worker: BehaviorWorker, spec: PolicySpec, name: str) -> None:
         """Begins to hear calls for proposals."""
         from ..bidding._codec import CALL, REJECTION
         from ._bidder import Bidder
@@ -202,7 +200,7 @@ class Intake:
         for index in range(told):
             answer(host, inbound, index, SchemaMismatch(f"agent {host.name!r} has no @rpc for {kind}"))
 
-    def _answerer(self, kind: str) -> Worker | None:
+    def _answerer(self, kind: str) -> BehaviorWorker | None:
         """The worker of the `@rpc` for requests of that type."""
         if self._answering is None:
             host = self._host
@@ -234,7 +232,7 @@ class Intake:
                 self._bidders[0].refuse(inbound, index)
 
 
-def _admitted(worker: Worker, called: Listener) -> Listener:
+def _admitted(worker: BehaviorWorker, called: Listener) -> Listener:
     """Hears calls for proposals that their sender may make."""
 
     def hear(inbound: Inbound) -> None:

@@ -28,9 +28,6 @@ if TYPE_CHECKING:
 OPERATOR = "operator"
 
 
-Realm = NodeView  # the former name
-
-
 class ReturnedJob(JobView):
     """An event that was given back, in place of the message that brought it."""
 
@@ -53,7 +50,7 @@ class ReturnedJob(JobView):
         return self._headers or None
 
 
-class DurableIntake:
+class DurableConsumer:
     """Feeds one worker.
 
     Args:

@@ -43,7 +43,8 @@ from ..messaging._large_send import SLOWEST
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
 from ..transports._interface import Job, identity_of
-from ._behavior_worker import SLICE_S, Worker, failure_of
+from ._behavior_worker import SLICE_S, BehaviorWorker
+from ._task_errors import failure_of
 
 if TYPE_CHECKING:
     from ..agents._behavior_specs import OnSpec
@@ -70,7 +71,7 @@ class Superseded(Exception):
     """Raised by a handler whose event another member handles now: this process had stood still."""
 
 
-class DurableWorker(Worker):
+class DurableWorker(BehaviorWorker):
     """Runs a durable `@on`, once `begin` has said which consumer feeds it."""
 
     __slots__ = (

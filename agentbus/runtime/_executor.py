@@ -11,29 +11,140 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
+import sys
+import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from math import isclose
+from queue import SimpleQueue
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ..errors import Busy, DefinitionError
-from ._switch_interval import SHORT_TURNS
-from ._thread_pool import in_thread
 from ._worker_process_main import Result, result_of
 
 if TYPE_CHECKING:  # few agents need processes
     from ..agents._host_protocols import Handled
-    from ._worker_process import ComputingProcess
+    from ._worker_process import WorkerProcess
+
+if TYPE_CHECKING:
+    from ._executor import Executor, RunningCall
+
+
+class ExecutorRegistry:
+    """The workplaces of one node's agents. They outlast an agent that is removed, as its functions may.
+
+    Args:
+        bus: the node's: see `Bus.shared`.
+
+    Attributes:
+        by_agent: the workplaces of the agents that have used `Context.work`.
+    """
+
+    def __init__(self, bus: Any) -> None:
+        self._bus = bus
+        self.by_agent: dict[str, Executor] = {}
+
+    def of(self, agent: str) -> Executor:
+        """The workplace of the agent of that name."""
+        found = self.by_agent.get(agent)
+        if found is None:
+            from ._executor import Executor
+
+            found = self.by_agent[agent] = Executor(agent, self._bus.loop)
+        return found
+
+    def running(self, agent: str) -> list[RunningCall]:
+        """The functions that run for that agent now."""
+        found = self.by_agent.get(agent)
+        return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
+
+    def close(self, agent: str) -> None:
+        """Ends what that agent keeps without need, if it has ever computed."""
+        if agent in self.by_agent:
+            self.by_agent[agent].close()
+
+
+MAX_IDLE_THREADS = 16
+"""Threads that wait for work, at most. All are daemons: they do not delay the end of the program."""
+
+_Jobs: TypeAlias = SimpleQueue[tuple[str, Callable[[], None]]]
+_idle: deque[_Jobs] = deque()
+os.register_at_fork(after_in_child=_idle.clear)  # threads stay in the parent
+
+
+def in_thread(name: str, job: Callable[[], None]) -> None:
+    """Runs `job`, which must not raise, in a thread of that name. Raises `RuntimeError` if there can be no more."""
+    try:
+        jobs = _idle.pop()
+    except IndexError:
+        jobs = _Jobs()
+        threading.Thread(target=_serve, args=(jobs,), name=name, daemon=True).start()
+    jobs.put((name, job))
+
+
+def _serve(jobs: _Jobs) -> None:
+    thread = threading.current_thread()
+    while True:
+        thread.name, job = jobs.get()
+        job()
+        del job  # and all that it refers to
+        if len(_idle) >= MAX_IDLE_THREADS:
+            return
+        thread.name = "agentbus: idle"
+        _idle.append(jobs)
+
+
+TURN_S = 0.001
+
+
+class SwitchInterval:
+    """Within it, turns are short. After the last of its users, they are as the program had them."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._users = 0
+        self._before_s = TURN_S
+
+    def __enter__(self) -> None:
+        with self._lock:
+            self._users += 1
+            if self._users == 1:
+                self._before_s = sys.getswitchinterval()
+                sys.setswitchinterval(min(self._before_s, TURN_S))
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+        with self._lock:
+            if not self._users:  # the process was forked within the block
+                return
+            self._users -= 1
+            ours = isclose(sys.getswitchinterval(), min(self._before_s, TURN_S), rel_tol=0.01)
+            if self._users == 0 and ours:  # else the program has set others meanwhile
+                sys.setswitchinterval(self._before_s)
+
+    def after_fork(self) -> None:
+        """In a forked child, forgets the parent's threads, one of which may have held the lock."""
+        self._lock = threading.Lock()
+        if self._users:
+            self._users = 1
+            self.__exit__(None, None, None)
+
+
+SHORT_SWITCH_INTERVAL = SwitchInterval()
+"""Of this process."""
+os.register_at_fork(after_in_child=SHORT_SWITCH_INTERVAL.after_fork)
 
 
 ANSWER_S = 0.05
 """How long before its deadline a request hears that there was no place, at most: else it would hear nothing."""
 
 
-class Places:
+class WorkSlots:
     """Places for functions, given in the order of asking.
 
     Attributes:
@@ -88,7 +199,7 @@ class RunningCall:
     abandoned: bool = False
 
 
-class Workplace:
+class Executor:
     """Where the functions of one agent run.
 
     Args:
@@ -102,8 +213,8 @@ class Workplace:
     def __init__(self, agent: str, loop: asyncio.AbstractEventLoop) -> None:
         self._agent = agent
         self._loop = loop
-        self._places = Places()
-        self._idle: list[ComputingProcess] = []
+        self._places = WorkSlots()
+        self._idle: list[WorkerProcess] = []
         self.running: dict[asyncio.Future[Result], RunningCall] = {}
 
     @property
@@ -171,11 +282,11 @@ class Workplace:
         if not process:
             self._in_thread(ended, name, lambda: _in_short_turns(context, function, args))
             return _nothing
-        from ._worker_process import ComputingProcess
+        from ._worker_process import WorkerProcess
 
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
-            there = ComputingProcess()
+            there = WorkerProcess()
         self._in_thread(ended, name, lambda: context.run(_in_process, there, name, function, args))
         kept = True
 
@@ -222,11 +333,11 @@ def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], proc
 
 
 def _in_short_turns(context: Context, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
-    with SHORT_TURNS:
+    with SHORT_SWITCH_INTERVAL:
         return context.run(result_of, function, args)
 
 
-def _in_process(there: ComputingProcess, name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
+def _in_process(there: WorkerProcess, name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
     from ._worker_process import packed
 
     try:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
 
-class Reporting:
+class FailureReporter:
     """One node's.
 
     Args:

@@ -28,7 +28,7 @@ LINES = 1024
 """Senders that have a turn of their own; all beyond share one."""
 
 
-class _Line:
+class _SenderQueue:
     """The queue of one sender: its frames, each with the place of its first waiting message; the number of messages;
     the bytes of the frames."""
 
@@ -79,7 +79,7 @@ class FairMailbox(Mailbox):
 
     def __init__(self, limit: int, room: int = MAILBOX_BYTES) -> None:
         super().__init__(limit, room)
-        self._lines: OrderedDict[Principal, _Line] = OrderedDict()  # in the order of their turns
+        self._lines: OrderedDict[Principal, _SenderQueue] = OrderedDict()  # in the order of their turns
 
     def put(self, inbound: Inbound) -> bool:
         size, weight = self.size + len(inbound.frame.payloads), self.weight + inbound.weight
@@ -150,7 +150,7 @@ class FairMailbox(Mailbox):
     def waiting(self) -> bool:
         return bool(self._lines)
 
-    def _line(self, inbound: Inbound) -> _Line:
+    def _line(self, inbound: Inbound) -> _SenderQueue:
         sender: Principal = inbound.principal
         line = self._lines.get(sender)
         if line is None:
@@ -158,7 +158,7 @@ class FairMailbox(Mailbox):
                 sender = None
                 line = self._lines.get(sender)
             if line is None:
-                line = self._lines[sender] = _Line()
+                line = self._lines[sender] = _SenderQueue()
         return line
 
     def _next(self, count: int) -> tuple[Inbound, int, int]:
@@ -172,7 +172,7 @@ class FairMailbox(Mailbox):
             self._lines[sender] = line
         return taken
 
-    def _longest(self) -> tuple[Principal, _Line, int]:
+    def _longest(self) -> tuple[Principal, _SenderQueue, int]:
         """The longest line, the last of several, and by how much it leads, at least 1."""
         longest: Principal = None
         most = second = 0

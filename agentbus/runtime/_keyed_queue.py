@@ -25,7 +25,7 @@ Taken = tuple[Inbound, int]
 """A request: its frame, and its place there."""
 
 
-class KeyTurns:
+class KeyedQueue:
     """The lines of one behavior.
 
     Args:

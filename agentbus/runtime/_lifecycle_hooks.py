@@ -22,10 +22,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..agents._context import Context
-from ._behavior_worker import failure_of, let_go
 from ._context_vars import CleanContexts
-from ._executor_registry import Workplaces
-from ._periodic_tasks import apart, call
+from ._executor import ExecutorRegistry
+from ._task_errors import apart, call, failure_of, let_go
 
 if TYPE_CHECKING:
     from ..agents._agent import Agent
@@ -38,7 +37,7 @@ are cancelled, and it has ended by then."""
 Told = Callable[[str, Exception], None]
 
 
-class Life:
+class LifecycleHooks:
     """The hooks and lifespans of one instance.
 
     Args:
@@ -222,7 +221,7 @@ class Life:
         Args:
             abandoned_only: whether handlers are still running, so that their functions do not count.
         """
-        running = self._host.port.bus.shared(Workplaces).running(self._host.name)
+        running = self._host.port.bus.shared(ExecutorRegistry).running(self._host.name)
         calls = [call for call in running if call.abandoned or (call.owner is not None and not abandoned_only)]
         if not calls or self._abandoned:
             return

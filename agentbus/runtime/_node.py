@@ -46,18 +46,15 @@ from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
 from ..transports._interface import FrameGuard, LinkState, StreamLimits, Transport
-from ._agent_registry import EVENTS_S, HostedAgents
-from ._agent_validation import check_agent, check_agents, check_url
+from ._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents, check_url, plays
 from ._discovery_protocol import AgentInfo
-from ._discovery_service import Presence
-from ._fork_detection import nodes
+from ._discovery_service import DiscoveryService
 from ._identity_protocol import NodeIdentity, whose
-from ._node_connection import Connection
-from ._node_state import Course
-from ._provider_roles import plays
+from ._node_connection import NodeConnection
+from ._node_state import NodeState, nodes
 
 if TYPE_CHECKING:
-    from ._agent_runner import AgentCell
+    from ._agent_runner import AgentRunner
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 
@@ -154,14 +151,14 @@ class Node(Speaker):
         self.subjects = Subjects(realm)
         self.epoch = int(clock() * 1000) << EPOCH_CHANCE_BITS | self._random.getrandbits(EPOCH_CHANCE_BITS)
         self.middleware = wrappers(middleware, "Node")
-        self._hosted = HostedAgents(self, drain_s)
+        self._hosted = AgentRegistry(self, drain_s)
         self.cells = self._hosted.cells
-        self._presence = Presence(self.name, realm, self.epoch, self.cells)
+        self._presence = DiscoveryService(self.name, realm, self.epoch, self.cells)
         self.peers: PeerView = peers or self._presence
         self._peers_given = peers is not None
         self.approvals: ApprovalDesk | None = None
         self._transport = transport or (identity.connection(url) if identity else open_transport(url, name=self.name))
-        self._connection = Connection(
+        self._connection = NodeConnection(
             self._transport,
             self.subjects,
             node=self.name,
@@ -177,7 +174,7 @@ class Node(Speaker):
         self.connections = 0
         self._agents = agents
         self._log: late.FilteringBoundLogger | None = None
-        self._course = Course(self.name, self._stop)
+        self._course = NodeState(self.name, self._stop)
         self._returned = False  # whether an agent's own loop has
 
     # -- life ------------------------------------------------------------------------------------------------------
@@ -456,7 +453,7 @@ class Node(Speaker):
         """The present counters of one agent. Raises `AgentNotFound`."""
         return self._cell(name).statistics()
 
-    def _cell(self, name: str) -> AgentCell:
+    def _cell(self, name: str) -> AgentRunner:
         if self._course.state == "new":
             raise AgentNotFound(f"node {self.name!r} hosts no agent yet: start it first, by `async with`")
         return self._hosted.find(name)

@@ -21,8 +21,8 @@ from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamMonitor
 from ..transports._interface import FrameGuard, StreamLimits, Transport
 from ._context_vars import CleanContexts
-from ._failure_reports import Reporting
-from ._shared_subscriptions import Routes
+from ._failure_reports import FailureReporter
+from ._shared_subscriptions import SharedSubscriptions
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from ._identity_protocol import NodeIdentity
 
 
-class Connection:
+class NodeConnection:
     """One node's.
 
     Args:
@@ -47,12 +47,12 @@ class Connection:
         content_door: there after `open`.
     """
 
-    reporting: Reporting
+    reporting: FailureReporter
     bus: Bus
     port: Port
     streams: DurableStreams
     stream_watch: StreamMonitor
-    routes: Routes
+    routes: SharedSubscriptions
     content_door: Door
 
     def __init__(
@@ -84,7 +84,7 @@ class Connection:
 
     def begin(self, log: FilteringBoundLogger) -> None:
         """Makes the parts that speak and hear. The transport has connected, and the event loop runs."""
-        self.reporting = Reporting(self._node, log, self._publish_failure)
+        self.reporting = FailureReporter(self._node, log, self._publish_failure)
         self.bus = bus = Bus(
             self.transport,
             self._subjects,
@@ -105,7 +105,7 @@ class Connection:
         self.stream_watch = StreamMonitor(self.transport, self.streams, log, dead=self._identity is None)
         self.streams.when_ready = self.stream_watch.begin
         self.port = Port(bus, self._node, self.streams.ensure)
-        self.routes = Routes(bus, self.reporting.coalesced)
+        self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
 
     def open(self, key_holders: Callable[[], Sequence[object]]) -> None:
         """Begins to hear replies, and to carry large messages. Raises `ConfigurationError` when the guard is not for

@@ -3,16 +3,43 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Coroutine
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NoReturn
+from weakref import WeakSet
 
+from ..agents._requests import Speaker
 from ..errors import AgentStopped, Closed
 from ._signals import on_signal
+
+if TYPE_CHECKING:
+    from ._node import Node
+
+
+nodes: WeakSet[Node] = WeakSet()
+"""Those that have connected."""
+
+
+def _forked() -> None:
+    """Makes the parent's nodes refuse calls in a forked process, where they would wait for ever."""
+
+    def refuse(*_: object, **__: object) -> NoReturn:
+        raise Closed("this node belongs to the process that has started it: make and start one in each forked process")
+
+    verbs = [name for name in dir(Speaker) if not name.startswith("_")]
+    for node in nodes:
+        vars(node).update(dict.fromkeys(verbs, refuse))
+    nodes.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forked)
+
 
 State = Literal["new", "starting", "running", "stopping", "stopped"]
 
 
-class Course:
+class NodeState:
     """One node's.
 
     Args:

@@ -23,12 +23,13 @@ from ..messaging._accepted_requests import FIRST_S, LONG_S, Accepted, HandlerTas
 from ..messaging._inbound_message import TIMEOUT_MS, Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import full_name
-from ._behavior_worker import SLICE_S, Worker, answer, failure_of
+from ._behavior_worker import SLICE_S, BehaviorWorker, answer
+from ._key_scopes import NodeKeys, RealmKeys
 from ._keyed_queue import Taken
-from ._keys import NodeKeys, RealmKeys
 from ._mailbox import begun_now
-from ._stalls import QueueTimer
-from ._stream_writer import SpeakingContext, Speech, Spoken, speech_for
+from ._stall_timers import QueueTimer
+from ._stream_writer import ReplyStreamWriter, StreamedResult, StreamingContext, writer_for
+from ._task_errors import failure_of
 
 WAITED_S = FIRST_S
 """Seconds in a queue from which on a handler is told that its deadline counts from its begin."""
@@ -43,7 +44,7 @@ def _cut_off(host: AgentView) -> AgentBusError:
     return error
 
 
-class RequestWorker(Worker):
+class RequestWorker(BehaviorWorker):
     """Runs an `@rpc`."""
 
     __slots__ = ("_queue_timer", "keys", "reply_type", "watched")
@@ -73,7 +74,7 @@ class RequestWorker(Worker):
     # -- requests that wait ----------------------------------------------------------------------------------------
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
-        admitted = Worker.let_in(self, inbound)  # quicker than super()
+        admitted = BehaviorWorker.let_in(self, inbound)  # quicker than super()
         if not self.watched and admitted is not None and admitted.frame.asking is not None:
             self.host.port.bus.pending.watch(self)
         return admitted
@@ -225,17 +226,19 @@ class RequestWorker(Worker):
 
     def _speaking(self, inbound: Inbound, index: int, handling: HandlerTask) -> Context:
         """The context of a request that is answered in parts. Raises `SchemaMismatch`."""
-        handling.speech = speech = speech_for(self.host, self.spec, inbound, index, handling)
+        handling.speech = speech = writer_for(self.host, self.spec, inbound, index, handling)
         self.host.port.bus.pending.speaks(key_of(self.host.port, inbound, index), handling)
-        return SpeakingContext(speech)
+        return StreamingContext(speech)
 
     def _spoken(self, reply: object, handling: HandlerTask) -> None:
         """Ends an answer in parts. Raises `TypeError` if it was none."""
         speech = handling.speech
-        forgotten = reply is None and isinstance(speech, Speech) and speech.heard
-        if not isinstance(speech, Speech) or not (forgotten or isinstance(reply, Spoken)):
+        forgotten = reply is None and isinstance(speech, ReplyStreamWriter) and speech.heard
+        if not isinstance(speech, ReplyStreamWriter) or not (forgotten or isinstance(reply, StreamedResult)):
             raise self._wrong_type(reply)
-        if not isinstance(reply, Spoken) or reply.parts == speech.parts:  # else `dedupe` returned what a copy had said
+        if (
+            not isinstance(reply, StreamedResult) or reply.parts == speech.parts
+        ):  # else `dedupe` returned what a copy had said
             speech.end()
 
     def _broke_off(

@@ -11,8 +11,8 @@ from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import ConfigurationError
 from ..observability import _log_setup as logs
-from ._agent_validation import check_agent
-from ._duplicate_agents import tell_of_namesakes
+from ._agent_registry import check_agent
+from ._duplicate_agents import warn_of_duplicates
 from ._identity_protocol import NodeIdentity
 from ._node import Node
 from ._signals import SIGNALS, on_signal
@@ -82,7 +82,7 @@ async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
         async with node:
             with short_pauses():
                 started()
-                looking = asyncio.ensure_future(tell_of_namesakes(node))
+                looking = asyncio.ensure_future(warn_of_duplicates(node))
                 try:
                     await node.run()
                 finally:

@@ -24,7 +24,7 @@ Cancel = Callable[[], None]
 """Ends a subscription; a second call does nothing."""
 
 
-class Routes:
+class SharedSubscriptions:
     """The shared subscriptions of one node.
 
     Args:

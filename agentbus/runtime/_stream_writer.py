@@ -25,7 +25,7 @@ from ..messaging._serialization import LastPart, full_name
 from ..messaging._stream_reader import cost
 from ._behavior_worker import SLICE_S, answer
 from ._generators import drive
-from ._stalls import UnreadTimer
+from ._stall_timers import UnreadTimer
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -46,13 +46,13 @@ LOOK = 16
 """Parts after which the clock is looked at."""
 
 
-class Spoken(NamedTuple):
+class StreamedResult(NamedTuple):
     """What a handler returns when it has answered in parts: how many there were."""
 
     parts: int
 
 
-class Speech(ABC):
+class ReplyStreamWriter(ABC):
     """One answer in parts.
 
     Args:
@@ -75,7 +75,7 @@ class Speech(ABC):
         self._failed: BaseException | None = None
         self._over = False
 
-    async def give(self, parts: AsyncIterator[Message]) -> Message | Spoken:
+    async def give(self, parts: AsyncIterator[Message]) -> Message | StreamedResult:
         """Sends each part of the generator, and returns after the last. Raises what the generator raises, and the same
         again if a middleware begins again after the first part."""
         if self._failed is not None and self.parts:
@@ -87,7 +87,7 @@ class Speech(ABC):
             if self.parts and isinstance(error, AgentBusError):
                 setattr(error, BEGUN, True)
             raise
-        return Spoken(self.parts)
+        return StreamedResult(self.parts)
 
     async def _say_all(self, parts: AsyncIterator[Message]) -> None:
         time = self.host.port.bus.loop.time
@@ -141,7 +141,7 @@ class Speech(ABC):
         del until
 
 
-class FramedSpeech(Speech):
+class FramedStreamWriter(ReplyStreamWriter):
     """To an agent or a node."""
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
@@ -237,7 +237,7 @@ class FramedSpeech(Speech):
         self.host.port.say(self._lane, LastPart(parts=self.parts).SerializeToString(), self._sequence, 0)
 
 
-class PlainSpeech(Speech):
+class PlainStreamWriter(ReplyStreamWriter):
     """To a client that does not use agentbus. The handler is cancelled when the broker says that nobody listens."""
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
@@ -272,7 +272,7 @@ class PlainSpeech(Speech):
         self._send(None, self.parts)
 
 
-class JoinedSpeech(Speech):
+class JoiningStreamWriter(ReplyStreamWriter):
     """To a requester that wants one whole answer."""
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
@@ -281,7 +281,7 @@ class JoinedSpeech(Speech):
         self._size = 0
         self._told_s = float("-inf")
 
-    async def give(self, parts: AsyncIterator[Message]) -> Message | Spoken:
+    async def give(self, parts: AsyncIterator[Message]) -> Message | StreamedResult:
         self._said, self._size = [], 0
         await super().give(parts)
         assert self.spec.join is not None
@@ -312,7 +312,7 @@ class JoinedSpeech(Speech):
     def _end(self) -> None: ...
 
 
-class SilentSpeech(Speech):
+class DiscardingStreamWriter(ReplyStreamWriter):
     """To nobody: the message wanted no answer."""
 
     async def _say_all(self, parts: AsyncIterator[Message]) -> None:
@@ -329,12 +329,12 @@ class SilentSpeech(Speech):
     def _end(self) -> None: ...
 
 
-class SpeakingContext(Context):
+class StreamingContext(Context):
     """The context of a request that is answered in parts."""
 
     __slots__ = ("speech",)
 
-    def __init__(self, speech: Speech) -> None:
+    def __init__(self, speech: ReplyStreamWriter) -> None:
         super().__init__(speech.host, speech.inbound, speech.index)
         self.speech = speech
 
@@ -345,18 +345,20 @@ class SpeakingContext(Context):
         return super()._remaining_s()
 
 
-def speech_for(host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> Speech:
+def writer_for(
+    host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask
+) -> ReplyStreamWriter:
     """The way to answer that request. Raises `SchemaMismatch` if its requester can't have the answer."""
     frame = inbound.frame
-    kind: type[Speech]
+    kind: type[ReplyStreamWriter]
     if not inbound.reply:
-        kind = SilentSpeech
+        kind = DiscardingStreamWriter
     elif inbound.foreign and not frame.asking:
-        kind = PlainSpeech
+        kind = PlainStreamWriter
     elif frame.asking is not None and frame.asking.window:
-        kind = FramedSpeech
+        kind = FramedStreamWriter
     elif spec.join is not None:
-        kind = JoinedSpeech
+        kind = JoiningStreamWriter
     else:
         name = f"{host.name}.{spec.name}"
         raise SchemaMismatch(
@@ -375,7 +377,7 @@ def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
             outcome = await outcome
         if not hasattr(outcome, "__aiter__"):
             return outcome
-        if not isinstance(ctx, SpeakingContext):
+        if not isinstance(ctx, StreamingContext):
             raise HandlerFailed(
                 "a middleware replaced the context: pass on the one that it gets", error_type="TypeError"
             )

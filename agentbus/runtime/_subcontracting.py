@@ -38,7 +38,7 @@ WAITING = 1024
 """Jobs that may wait to be offered again."""
 
 
-class Won(NamedTuple):
+class WonJob(NamedTuple):
     """A job that this agent has won.
 
     Attributes:
@@ -58,7 +58,7 @@ class Won(NamedTuple):
     until_s: float
 
 
-class Reoffers:
+class Subcontractor:
     """The jobs of one behavior that are offered again.
 
     Args:
@@ -71,7 +71,11 @@ class Reoffers:
     __slots__ = ("_decide", "_host", "_keep", "_spec", "_turn", "tasks")
 
     def __init__(
-        self, host: AgentView, spec: PolicySpec, decide: Callable[[bytes, Terms], Decision], keep: Callable[[Won], None]
+        self,
+        host: AgentView,
+        spec: PolicySpec,
+        decide: Callable[[bytes, Terms], Decision],
+        keep: Callable[[WonJob], None],
     ) -> None:
         self._host = host
         self._spec = spec
@@ -80,7 +84,7 @@ class Reoffers:
         self._turn = asyncio.Lock()
         self.tasks: set[asyncio.Task[None]] = set()
 
-    def take(self, won: Won) -> None:
+    def take(self, won: WonJob) -> None:
         """Keeps the job, passes it on or refuses it, as it comes now."""
         if len(self.tasks) >= WAITING:
             self._keep(won)
@@ -89,14 +93,14 @@ class Reoffers:
         self.tasks.add(task)
         task.add_done_callback(partial(self._over, won))
 
-    def _over(self, won: Won, task: asyncio.Task[None]) -> None:
+    def _over(self, won: WonJob, task: asyncio.Task[None]) -> None:
         self.tasks.discard(task)
         engagement = won.engagement
         if task.cancelled() and not (engagement.cancelled or engagement.ended):
             engagement.stop = None  # its agent is restarted, and does it then, or has gone, and the mailbox refuses it
             self._keep(won)
 
-    async def _run(self, won: Won) -> None:
+    async def _run(self, won: WonJob) -> None:
         host, engagement = self._host, won.engagement
         task = asyncio.current_task()
         assert task is not None
@@ -123,12 +127,12 @@ class Reoffers:
         elif not engagement.cancelled:
             self._keep(won)
 
-    async def _offered(self, won: Won) -> tuple[Deal[Message], float] | None:
+    async def _offered(self, won: WonJob) -> tuple[Deal[Message], float] | None:
         """Offers the job. Returns the deal and the cost that the job would have had here; None if it is to be done
         here. Raises `Refused` if neither this agent nor another can do it."""
         host, contract = self._host, won.engagement.contract
         payload = won.order.frame.payloads[0]
-        async with _Turn(self._turn) as turn:
+        async with _ReleasableLock(self._turn) as turn:
             # Step 1: what would the job cost here now? Others have been won since the bid.
             now = self._decide(payload, contract.terms)
             if now.cost is None or invalid("the cost", now.cost):
@@ -164,7 +168,7 @@ class Reoffers:
                 self._note(won, "not passed on", value=now.cost, offered_as=job_id(offer.key), reason=error)
                 return None
 
-    def _pass_on(self, won: Won, deal: Deal[Message], cost: float) -> None:
+    def _pass_on(self, won: WonJob, deal: Deal[Message], cost: float) -> None:
         host, contract = self._host, won.engagement.contract
         (winner,) = deal.winners
         saved = cost - winner.payment
@@ -175,13 +179,13 @@ class Reoffers:
         except SchemaMismatch as error:
             answer(host, won.order, 0, error)
 
-    def _note(self, won: Won, what: str, **facts: object) -> None:
+    def _note(self, won: WonJob, what: str, **facts: object) -> None:
         host = self._host
         names, values = ("behavior", *facts), (self._spec.name, *facts.values())
         host.port.bus.shared(JobRecords).decisions.note(host.log, won.key, host.name, what, names, values)
 
 
-class _Turn:
+class _ReleasableLock:
     """Holds a lock until it is let go, within the block or at its end."""
 
     __slots__ = ("_held", "_lock")

@@ -127,11 +127,11 @@ class LogForwarder:
         structlog.configure(
             processors=[structlog.contextvars.merge_contextvars, self._forward_event],
             wrapper_class=structlog.make_filtering_bound_logger(logging.NOTSET),
-            logger_factory=_Named,
+            logger_factory=_NamedLogger,
             cache_logger_on_first_use=False,
         )
 
-    def _forward_event(self, logger: _Named, method: str, event: dict[str, Any]) -> Any:
+    def _forward_event(self, logger: _NamedLogger, method: str, event: dict[str, Any]) -> Any:
         error: Any = event.get("exc_info")
         if error and not isinstance(error, BaseException):
             event["exc_info"] = sys.exception() if error is True else error[1]
@@ -141,7 +141,7 @@ class LogForwarder:
         raise sys.modules["structlog"].DropEvent
 
 
-class _Named:
+class _NamedLogger:
     """Remembers the arguments of ``structlog.get_logger``."""
 
     def __init__(self, *arguments: object) -> None:

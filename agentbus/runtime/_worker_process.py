@@ -38,7 +38,7 @@ def packed(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> by
         ) from error
 
 
-class ComputingProcess:
+class WorkerProcess:
     """One process. It starts with its first function."""
 
     def __init__(self) -> None:

@@ -60,7 +60,7 @@ def result_of(function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
     return value, None
 
 
-class _Reader(pickle.Unpickler):
+class _MainUnpickler(pickle.Unpickler):
     """Imports the program's main module only when a function or value is from there."""
 
     def __init__(self, source: io.BytesIO, main: dict[str, str]) -> None:
@@ -98,7 +98,7 @@ def _answer(payload: bytes, main: dict[str, str], logs: LogForwarder) -> bytes:
     name, settings = pickle.load(source)
     logs.apply(settings)
     try:
-        function, args = _Reader(source, main).load()
+        function, args = _MainUnpickler(source, main).load()
     except ImportError as error:
         return _packed(error)
     except Exception as error:
@@ -127,7 +127,7 @@ def _packed(error: BaseException) -> bytes:
     return dumps((None, portable(plain)))
 
 
-class _Asker:
+class _NodeChannel:
     """The other side of the socket, read by a thread of its own."""
 
     def __init__(self, pipe: Connection) -> None:
@@ -170,7 +170,7 @@ def main() -> None:
     from multiprocessing.connection import Connection
 
     pipe = Connection(int(sys.argv[1]))
-    asker = _Asker(pipe)
+    asker = _NodeChannel(pipe)
     for number in SIGNALS:
         signal.signal(number, asker.heard)
     os.register_at_fork(after_in_child=_default_signals)

@@ -15,8 +15,11 @@ from agentbus.cli.commands._why._chain_search import Chain
 from agentbus.errors import Busy
 from agentbus.messaging._cause_history import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
 from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure
-from agentbus.runtime._cause_protocol import (
+from agentbus.runtime._cause_queries import (
+    BATCH,
     MOST_ASKED,
+    WAITING,
+    CauseResponder,
     End,
     found,
     question_about,
@@ -24,7 +27,6 @@ from agentbus.runtime._cause_protocol import (
     read,
     written,
 )
-from agentbus.runtime._cause_responder import BATCH, WAITING, Explainer
 from tests.waiting import until
 from tests.wire import wire
 
@@ -290,7 +292,7 @@ async def test_a_node_tells_a_little_in_each_turn() -> None:
                 end.set()
 
         client.transport.subscribe("inbox", hear)
-        explainer = Explainer("n1", client.transport, causes)
+        explainer = CauseResponder("n1", client.transport, causes)
         explainer.answer(b"{}", "inbox")
         explainer.answer(question_about(own(0)), "inbox")
         turns = [0]

@@ -18,7 +18,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Busy, Context, Node, Supervision, on_start, rpc
 from agentbus.errors import DefinitionError
-from agentbus.runtime._executor import Places
+from agentbus.runtime._executor import WorkSlots
 from agentbus.testing import Simulation
 from tests.waiting import turns, until
 
@@ -238,7 +238,7 @@ def test_an_agent_that_is_removed_and_added_again_waits_for_its_old_function() -
 
 
 async def test_places_are_given_in_order_also_when_some_give_up() -> None:
-    places, got = Places(), list[int]()
+    places, got = WorkSlots(), list[int]()
 
     async def take(number: int) -> None:
         await places.take(1)

@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Node, rpc, run
 from agentbus.errors import AgentNotFound, Closed, ConfigurationError, DefinitionError, NoResponders
 from agentbus.membership import Membership
-from agentbus.runtime._duplicate_agents import tell_of_namesakes
+from agentbus.runtime._duplicate_agents import warn_of_duplicates
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.cli.world import Echo
@@ -232,7 +232,7 @@ async def test_a_second_program_is_told_of_an_agent_of_the_same_name_and_other_c
         Node("memory://twins", name="new", agents={"shop": Shop(), "till": Shop()}) as new,
     ):
         with capture_logs() as logs:
-            asking = asyncio.create_task(tell_of_namesakes(new))
+            asking = asyncio.create_task(warn_of_duplicates(new))
             await until(lambda: logs)
             asking.cancel()
             await asyncio.wait([asking])

@@ -13,7 +13,7 @@ from agentbus import Agent, Context, HandlerFailed, Node, Supervision, rpc
 from agentbus.errors import DefinitionError
 from agentbus.messaging._inbound_message import Inbound
 from agentbus.messaging._serialization import Frame
-from agentbus.runtime._keyed_queue import KeyTurns
+from agentbus.runtime._keyed_queue import KeyedQueue
 from agentbus.runtime._mailbox import Mailbox
 from tests.waiting import until
 
@@ -35,7 +35,7 @@ def test_of_a_key_one_request_is_under_way_and_all_come_in_order(
     frames: list[list[int]], workers: int, data: st.DataObject
 ) -> None:
     mailbox = Mailbox(100)
-    turns = KeyTurns(mailbox, 100, 1000, lambda *_: pytest.fail("there is room"))
+    turns = KeyedQueue(mailbox, 100, 1000, lambda *_: pytest.fail("there is room"))
     for keys in frames:
         assert mailbox.put(frame(*keys))
     total = mailbox.size
@@ -66,7 +66,7 @@ def test_of_a_key_one_request_is_under_way_and_all_come_in_order(
 
 def test_lines_can_be_emptied() -> None:
     mailbox = Mailbox(10)
-    turns = KeyTurns(mailbox, 10, 1000, lambda *_: pytest.fail("there is room"))
+    turns = KeyedQueue(mailbox, 10, 1000, lambda *_: pytest.fail("there is room"))
     mailbox.put(frame(1, 1, 2, 1, 2))
     assert [turns.next(owner, first_byte) for owner in "abc"][2] is None
     turns.release("a")
@@ -79,7 +79,7 @@ def test_lines_can_be_emptied() -> None:
 @pytest.mark.parametrize(("drop_oldest", "left"), [(False, [1, 2]), (True, [3, 4])])
 def test_full_lines_drop_requests_of_the_busy_key_and_let_others_pass(drop_oldest: bool, left: list[int]) -> None:
     mailbox, dropped = Mailbox(10), []
-    turns = KeyTurns(mailbox, 2, 1000, lambda _, index: dropped.append(index), drop_oldest=drop_oldest)
+    turns = KeyedQueue(mailbox, 2, 1000, lambda _, index: dropped.append(index), drop_oldest=drop_oldest)
     mailbox.put(frame(1, 1, 1, 1, 1, 2))
     assert turns.next("a", first_byte) is not None
     found = turns.next("b", first_byte)

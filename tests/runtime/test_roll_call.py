@@ -6,7 +6,7 @@ import asyncio
 import json
 
 from agentbus import Agent, Node
-from agentbus.runtime._discovery_responder import AT_ONCE, MAX_QUESTIONS, RollCall
+from agentbus.runtime._discovery_service import AT_ONCE, MAX_QUESTIONS, DiscoveryResponder
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.waiting import until
 
@@ -46,7 +46,7 @@ async def test_questions_take_turns_and_too_many_are_left() -> None:
     await transport.connect()
     names = [str(number) for number in range(2 * AT_ONCE)]
     answered: list[int] = []
-    roll_call = RollCall(transport)
+    roll_call = DiscoveryResponder(transport)
     for question in range(MAX_QUESTIONS + 1):
         roll_call.ask(names, lambda name, count, question=question: answered.append(question))  # type: ignore[misc]
     await until(lambda: len(answered) == (2 * MAX_QUESTIONS + 1) * AT_ONCE)

@@ -13,8 +13,8 @@ from ...agents._context import Context
 from ...agents._registration import BRINGS
 from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
-from ...runtime._behavior_worker import let_go
-from ...runtime._executor import Workplace
+from ...runtime._executor import Executor
+from ...runtime._task_errors import let_go
 from .._chat_values import Offer
 from ._approvals import discreet, wait_for
 from ._argument_schema import WrongArguments
@@ -111,7 +111,7 @@ def _is_async(function: Callable[..., Any]) -> bool:
 
 async def _in_thread(begin: Callable[[], Any], ctx: Context) -> Any:
     """Runs it outside the event loop, in a place of its own: one that hangs takes none from others."""
-    place = Workplace(ctx.me, asyncio.get_running_loop())
+    place = Executor(ctx.me, asyncio.get_running_loop())
     return await place.work(begin, (), process=False, takes_s=0.0, limit=1, deadline_s=None)
 
 

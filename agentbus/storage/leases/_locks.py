@@ -50,7 +50,7 @@ _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
 class RealmLocks:
-    """The locks of one behavior. Implements `agentbus.runtime._keys.Locks`.
+    """The locks of one behavior. Implements `agentbus.runtime._key_scopes.Locks`.
 
     Args:
         bus: the node's bus.

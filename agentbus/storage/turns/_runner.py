@@ -10,9 +10,9 @@ from google.protobuf.message import Message
 from ...agents._context import Context
 from ...errors import AgentBusError
 from ...messaging._serialization import full_name
-from ...runtime._behavior_worker import failure_of
 from ...runtime._durable_worker import Superseded
 from ...runtime._generators import drive
+from ...runtime._task_errors import failure_of
 from ._cancelling import cancel
 from ._codec import TurnAsked
 from ._context import TurnContext

@@ -19,8 +19,8 @@ from ..agents._capabilities import locks
 from ..errors import AgentBusError, Busy, said
 from ..messaging._serialization import full_name
 from ._behavior_worker import answer
-from ._executor_registry import Workplaces
-from ._keyed_queue import KeyTurns, Taken
+from ._executor import ExecutorRegistry
+from ._keyed_queue import KeyedQueue, Taken
 
 if TYPE_CHECKING:
     from ..messaging._accepted_requests import HandlerTask
@@ -63,9 +63,9 @@ class NodeKeys:
     def __init__(self, worker: RequestWorker, opened: Callable[[Hashable], None] | None = None) -> None:
         spec = worker.spec
         self._worker = worker
-        self._workplaces = worker.host.port.bus.shared(Workplaces)
+        self._workplaces = worker.host.port.bus.shared(ExecutorRegistry)
         oldest = spec.overflow == "drop_oldest"
-        self.turns = KeyTurns(
+        self.turns = KeyedQueue(
             worker.mailbox, spec.mailbox, spec.mailbox_bytes, self._crowded, drop_oldest=oldest, opened=opened
         )
 
@@ -122,7 +122,7 @@ class NodeKeys:
 
 
 @dataclass(slots=True)
-class _Turn:
+class _AdmittedRequest:
     """A request that was admitted under a lock.
 
     Attributes:
@@ -151,7 +151,7 @@ class RealmKeys(NodeKeys):
         self._locks: Locks = locks().RealmLocks(host.port.bus, host.name, full_name(spec.type))
         self._room = asyncio.Semaphore(spec.concurrency + CONTENDED)
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
-        self._admitted: dict[Hashable, _Turn] = {}
+        self._admitted: dict[Hashable, _AdmittedRequest] = {}
 
     async def prepare(self) -> None:
         await self._locks.open()
@@ -234,7 +234,7 @@ class RealmKeys(NodeKeys):
     async def _admit(self, key: str, held: Callable[[], bool]) -> None:
         """Lets one request run. Cancels its handler before another node can take the lock over."""
         loop = self._worker.host.port.bus.loop
-        turn = self._admitted[key] = _Turn(held, loop.create_future())
+        turn = self._admitted[key] = _AdmittedRequest(held, loop.create_future())
         self.turns.admit(key)
         self._worker.resume()
         try:

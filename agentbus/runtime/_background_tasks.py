@@ -10,36 +10,71 @@ from typing import TYPE_CHECKING
 
 from ..agents._context import Context
 from ..errors import said
-from ._behavior_worker import failure_of
 from ._context_vars import CleanContexts
+from ._task_errors import call
 
 if TYPE_CHECKING:
     from ..agents._behavior_specs import EverySpec
     from ..agents._host_protocols import AgentView
     from ..observability._counters import Counters
 
+if TYPE_CHECKING:
+    from ..agents._host_protocols import AgentView
+
+
+class BackgroundTask:
+    """Runs the method while the agent runs.
+
+    Args:
+        host: the agent's side.
+        name: the method's name.
+        act: the method.
+        returned: called when the method has returned.
+        failed: called when it has raised. Returns the seconds after which it begins again, None if it doesn't.
+
+    Attributes:
+        failures: when it failed before, seconds; `failed` keeps them.
+    """
+
+    __slots__ = ("_act", "_failed", "_host", "_returned", "failures", "name", "task")
+
+    def __init__(
+        self,
+        host: AgentView,
+        name: str,
+        act: Callable[[Context], Awaitable[None]],
+        returned: Callable[[BackgroundTask], None],
+        failed: Callable[[BackgroundTask, Exception], float | None],
+    ) -> None:
+        self._host = host
+        self._act = act
+        self._returned = returned
+        self._failed = failed
+        self.name = name
+        self.failures: tuple[float, ...] = ()
+        bus = host.port.bus
+        context = bus.shared(CleanContexts).fresh()
+        self.task = bus.loop.create_task(self._run(), name=f"{host.name}.{name}", context=context)
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                await call(self._act, Context(self._host))
+            except Exception as error:
+                pause_s = self._failed(self, error)
+            else:
+                self._returned(self)
+                return
+            if pause_s is None:
+                return
+            await asyncio.sleep(pause_s)
+
+
 SETTLED_S = 0.05
 """Seconds for which an immediate first tick waits for the other agents of a node that starts."""
 
 
-async def call(act: Callable[[Context], Awaitable[None]], ctx: Context) -> None:
-    """Runs a tick or a hook. A `BaseException` of its own, such as a stray `CancelledError`, is raised as an
-    `Exception`."""
-    await apart(lambda: act(ctx))
-
-
-async def apart(act: Callable[[], Awaitable[None]]) -> None:
-    """Does the same for a part of a method."""
-    try:
-        await act()
-    except BaseException as raised:
-        error = failure_of(raised)
-        if error is None or error is raised:
-            raise
-        raise error from raised
-
-
-class Ticker:
+class PeriodicTask:
     """Ticks until it is ended, or a failure stops the host. A tick that is late delays the next; none are made up for.
 
     Args:

@@ -1,0 +1,182 @@
+"""The worker of an `@on` behavior that receives live events."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import sys
+from collections.abc import Callable, Iterator
+from operator import length_hint
+
+from google.protobuf.message import DecodeError
+
+from ..agents._behavior_specs import OnSpec, RpcSpec
+from ..agents._context import Context
+from ..agents._host_protocols import AgentView
+from ..agents._middleware import Handler
+from ..errors import AgentBusError, SchemaMismatch
+from ..messaging._inbound_message import Inbound
+from ._behavior_worker import SLICE_S, BehaviorWorker
+from ._mailbox import part
+from ._task_errors import failure_of
+
+LOOK = 16
+"""Messages of a frame after which the clock is looked at."""
+
+_NOTHING: Iterator[bytes] = iter(())
+"""What is left of no frame."""
+
+_references: Callable[[object], int] = getattr(sys, "getrefcount", lambda _: sys.maxsize)
+
+
+def _alone() -> int:
+    thing = object()
+    return _references(thing)
+
+
+ALONE = _alone()
+"""What Python counts for an object of one local variable: 2, and 1 from Python 3.14 on."""
+
+
+class EventWorker(BehaviorWorker):
+    """Runs an `@on`. A failed event is lost, counted.
+
+    `mailbox.size` counts the messages of the frame in hand until `_settle`, which subtracts those that have begun. To
+    do so for each message would take a twentieth of its time.
+    """
+
+    __slots__ = ("_dropped_at_stop", "_left", "_unsettled")
+
+    def __init__(self, host: AgentView, spec: OnSpec | RpcSpec, handler: Handler) -> None:
+        super().__init__(host, spec, handler)
+        self._left = _NOTHING  # of the frame in hand: those that have not begun
+        self._unsettled = 0  # how many there were at the last `_settle`
+        self._dropped_at_stop: int | None = None  # None unless the agent is stopping
+
+    def _settle(self) -> None:
+        left = length_hint(self._left)
+        self.mailbox.size -= self._unsettled - left
+        self._unsettled = left
+
+    def take_in(self, inbound: Inbound) -> None:
+        self._settle()
+        super().take_in(inbound)
+
+    @property
+    def waiting(self) -> int:
+        self._settle()
+        return self.mailbox.size
+
+    def begin_stop(self) -> None:
+        self._dropped_at_stop = self._dropped_at_stop or 0
+
+    def end_stop(self) -> None:
+        count, self._dropped_at_stop = self._dropped_at_stop, None
+        if count:
+            self.host.reporting.dropped_at_stop(self.host.name, self.spec.name, count)
+
+    def reject(self, inbound: Inbound, places: range, why: str) -> None:
+        if self._dropped_at_stop is None:
+            super().reject(inbound, places, why)
+        else:
+            self.counters.dropped += len(places)
+            self._dropped_at_stop += len(places)
+
+    def halt(self, why: str) -> None:
+        self.mailbox.halted = True
+        super().halt(why)
+
+    async def _run(self, context: contextvars.Context) -> None:
+        loop, mailbox = self.host.port.bus.loop, self.mailbox
+        start, clean = loop.time(), context.copy()
+        while mailbox.waiting and self.host.running and not mailbox.halted:
+            # A whole frame at once is faster. Single messages are taken if several tasks share a frame, or if the
+            # mailbox must be able to drop the rest of it.
+            if self.spec.concurrency == 1 and self.spec.overflow != "drop_oldest":
+                inbound, first = mailbox.take_frame()
+                payloads = inbound.frame.payloads
+                self._left = left = iter(payloads[first:] if first else payloads)
+                self._unsettled = len(payloads) - first
+                try:
+                    await self._frame(inbound, first, left, context, clean)
+                finally:
+                    self._settle()
+                    self._unsettled, self._left = 0, _NOTHING
+                    mailbox.give_back(inbound, len(payloads) - length_hint(left))
+            else:
+                inbound, index = mailbox.take()
+                single = part(inbound, range(index, index + 1))
+                await self._frame(single, 0, iter(single.frame.payloads), context, clean)
+            if not self.contexts.unchanged(context, clean):
+                break
+            if loop.time() - start > SLICE_S:
+                await asyncio.sleep(0)
+                start = loop.time()
+        if mailbox.halted:
+            self.reject_waiting("its agent is stopping")
+
+    async def _frame(
+        self,
+        inbound: Inbound,
+        first: int,
+        left: Iterator[bytes],
+        context: contextvars.Context,
+        clean: contextvars.Context,
+    ) -> None:
+        """Handles the messages `left` of a frame, the next of which is at `first`. Leaves the rest when the host stops,
+        or when a message has changed the context."""
+        host, counters, mailbox = self.host, self.counters, self.mailbox
+        time = host.port.bus.loop.time
+        parse = self.spec.type.FromString if inbound.foreign != "json" else None
+        counts = self.contexts.counts
+        began = turn = time()
+        look, index, missed = first + LOOK, first - 1, 0
+        ctx: Context | None = None
+        try:
+            for index, payload in enumerate(left, first):
+                try:
+                    message = parse(payload) if parse else self.parse(inbound, index)
+                except (DecodeError, SchemaMismatch) as error:
+                    if isinstance(error, DecodeError):
+                        self.malformed()
+                    missed += 1
+                    continue
+                try:
+                    # A context for each message takes a sixth of an event's time. One that nobody has kept, as
+                    # its references tell, serves the next message of the frame, too.
+                    if ctx is None or _references(ctx) > ALONE:
+                        ctx = Context(host, inbound, index)
+                    else:
+                        ctx._index = index  # pyright: ignore[reportPrivateUsage]
+                    handler = self.handler  # called as a method, it would be looked for among those of the class first
+                    await handler(message, ctx)
+                except BaseException as raised:
+                    missed += 1
+                    error = failure_of(raised)
+                    if error is None:  # this task is being cancelled
+                        self.reject(inbound, range(index, index + 1), "its handler was cancelled")
+                        raise
+                    if isinstance(error, AgentBusError):
+                        counters.refused += 1
+                    else:
+                        counters.failed += 1
+                    self.failed(error)
+                    if not host.running:  # supervision restarts the agent, or has given it up
+                        return
+                try:  # as `CleanContexts.unchanged`, without a call for each message
+                    if context != clean or mailbox.halted:
+                        return
+                except Exception:  # a value that can't be compared
+                    return
+                if counts and not self.contexts.unchanged(context, clean):
+                    return
+                if index >= look:
+                    look += LOOK
+                    if time() - turn > SLICE_S:
+                        await asyncio.sleep(0)
+                        turn = time()
+                        if mailbox.halted or not host.running:
+                            return
+        finally:
+            counters.handled += index + 1 - first - missed
+            counters.busy_s += time() - began

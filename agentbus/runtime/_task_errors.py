@@ -1,0 +1,69 @@
+"""Exceptions and cancellation in the tasks that run an agent's code."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Iterable
+
+from ..agents._context import Context
+from ..errors import said
+
+
+def failure_of(raised: BaseException) -> Exception | None:
+    """Classifies an exception that an agent's code has raised.
+
+    Returns:
+        The exception itself; a `RuntimeError` in place of other `BaseException`s, such as the `CancelledError` of
+        another task; None if this task is being cancelled or the program ends: raise it again.
+    """
+    if isinstance(raised, Exception):
+        return raised
+    if isinstance(raised, KeyboardInterrupt | SystemExit | GeneratorExit):
+        return None
+    if isinstance(raised, asyncio.CancelledError):
+        task = asyncio.current_task()
+        if task is None or task.cancelling():
+            return None
+        failure = RuntimeError("a CancelledError that was not its own: it awaited a task that was cancelled elsewhere")
+    else:
+        failure = RuntimeError(f"{type(raised).__name__}: {said(raised)}")
+    failure.__cause__ = raised
+    return failure
+
+
+async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[asyncio.Task[None]]:
+    """Waits until cancelled tasks have ended, but for its own; their failures were reported where they happened.
+    Returns those that go on."""
+    waiting = [task for task in tasks if task is not asyncio.current_task()]
+    if not waiting:
+        return set()
+    _, going_on = await asyncio.wait(waiting, timeout=timeout_s)
+    return going_on
+
+
+def let_go(task: asyncio.Task[None]) -> None:
+    """Lets the program end although a task ignores its cancellation. `asyncio.run` would wait for it for ever. So would
+    Python, which throws such an exception into coroutines that it collects. A permanent reference prevents that."""
+    asyncio.tasks._unregister_task(task)  # pyright: ignore
+    if sys.implementation.name == "cpython":
+        import ctypes
+
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(task))
+
+
+async def call(act: Callable[[Context], Awaitable[None]], ctx: Context) -> None:
+    """Runs a tick or a hook. A `BaseException` of its own, such as a stray `CancelledError`, is raised as an
+    `Exception`."""
+    await apart(lambda: act(ctx))
+
+
+async def apart(act: Callable[[], Awaitable[None]]) -> None:
+    """Does the same for a part of a method."""
+    try:
+        await act()
+    except BaseException as raised:
+        error = failure_of(raised)
+        if error is None or error is raised:
+            raise
+        raise error from raised
