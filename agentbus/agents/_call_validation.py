@@ -24,7 +24,8 @@ from ._behavior_specs import Endpoint
 
 if TYPE_CHECKING:
     from ..bidding._award_rules import AwardRule
-    from ..messaging._port import Port, RequestRoute
+    from ..messaging._port import Port
+    from ..messaging._port_requests import RequestRoute
 
 USUAL_S = 1e8
 """A duration below three years is neither infinite nor a time stamp, so it needs no further check."""

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from .._subjects import check_subject
 from ..errors import ConfigurationError
 from ..messaging._call_registry import Replies
-from ..messaging._port import PATIENT, QUEUE_S, TIMED
+from ..messaging._port_requests import PATIENT, QUEUE_S, TIMED
 from ..messaging._serialization import full_name
 from ._behavior_specs import Endpoint
 from ._call_validation import is_number, names_of, names_stream, pair_of, route_to

@@ -14,7 +14,9 @@ from .._subjects import check_name
 from ..errors import AgentBusError, DeadlineExceeded
 from ..messaging._batching import MessageBatch
 from ..messaging._budget_references import PaymentFactory
-from ..messaging._port import QUEUE_S, LaneKey, Port
+from ..messaging._port import Port
+from ..messaging._port_base import LaneKey
+from ..messaging._port_requests import QUEUE_S
 from ..messaging._serialization import NO_CAUSE, Cause
 from ..peers import PeerView
 from ._call_validation import USUAL_S, check_timeout

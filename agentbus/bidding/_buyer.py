@@ -20,8 +20,9 @@ from .._subjects import check_name
 from ..errors import AgentBusError, Busy, InvalidBid, SchemaMismatch, SubjectError
 from ..limits import BROKEN, KEPT
 from ..messaging._call_registry import RequestCall, parse_reply
-from ..messaging._port import TIMED, Port, serialize
-from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name
+from ..messaging._port import Port
+from ..messaging._port_requests import TIMED
+from ..messaging._serialization import FAILURE_TYPE, LARGE_TYPE, NO_CAUSE, Cause, as_error, full_name, serialize
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, Item, StreamingCall
 from ._codec import (
     CANCELLATION,

@@ -15,17 +15,15 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, SchemaMismatch
-from ._deadline_queue import Bucket, DeadlineQueue
+from ._deadline_queue import Bucket
 from ._inbound_message import Inbound
+from ._request_call import ControlPort
 from ._serialization import Credit, Frame, Left, Signs
-
-if TYPE_CHECKING:
-    from ._port import Port
 
 FIRST_S = 0.025
 """Seconds between two looks while there are new requests."""
@@ -56,7 +54,7 @@ class RequestAcceptor(Protocol):
     watched: bool
 
     @property
-    def port(self) -> Port:
+    def port(self) -> ControlPort:
         """The agent's."""
         ...
 
@@ -69,7 +67,7 @@ class RequestAcceptor(Protocol):
         ...
 
 
-def key_of(port: Port, inbound: Inbound, index: int) -> Key:
+def key_of(port: ControlPort, inbound: Inbound, index: int) -> Key:
     """Identifies a request."""
     frame = inbound.frame
     return port.source, frame.source, frame.epoch, frame.sequence + index
@@ -104,9 +102,9 @@ class HandlerTask:
         speech: its answer in parts, if it gives one.
     """
 
-    __slots__ = ("_bucket", "_deadlines", "ends_s", "inbound", "index", "port", "rang", "speech", "task", "until_s")
+    __slots__ = ("_bucket", "ends_s", "inbound", "index", "port", "rang", "speech", "task", "until_s")
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: ControlPort) -> None:
         task = asyncio.current_task()
         assert task is not None
         self.task = task
@@ -116,13 +114,12 @@ class HandlerTask:
         self.inbound: Inbound | None = None
         self.index = 0
         self.speech: OpenReplyStream | None = None
-        self._deadlines: DeadlineQueue = port.bus.deadlines
         self._bucket: Bucket | None = None
 
     def note(self) -> None:
         """Has the handler cancelled at `ends_s`, unless that is 0."""
         if self.ends_s:
-            self._bucket = self._deadlines.add(self, self.ends_s)
+            self._bucket = self.port.deadlines.add(self, self.ends_s)
             self.ends_s = 0.0
 
     def end(self) -> None:
@@ -145,8 +142,8 @@ class HandlerTask:
 
     def expire(self) -> None:
         """The deadline has passed, unless it was moved."""
-        if self.until_s > self.port.bus.loop.time():
-            self._bucket = self._deadlines.add(self, self.until_s)
+        if self.until_s > self.task.get_loop().time():
+            self._bucket = self.port.deadlines.add(self, self.until_s)
         else:
             self.stop()
 
@@ -293,7 +290,7 @@ class PendingRequests:
             self._beat_s = now + BEAT_S
         known: dict[Key, HandlerTask | None] = {}
         gone: dict[Key, None] = {}
-        told: dict[tuple[Port, str], _HeartbeatColumns] = {}
+        told: dict[tuple[ControlPort, str], _HeartbeatColumns] = {}
         for worker in list(self._workers):
             worker.watched = False
             any_wanted = False
@@ -339,8 +336,8 @@ class PendingRequests:
 
     def _note(
         self,
-        told: dict[tuple[Port, str], _HeartbeatColumns],
-        port: Port,
+        told: dict[tuple[ControlPort, str], _HeartbeatColumns],
+        port: ControlPort,
         inbound: Inbound,
         index: int,
         at: HandlerTask | None,
@@ -358,7 +355,7 @@ class PendingRequests:
             begun.append(inbound.frame.sequence + index)
             parts.append(at.speech.parts if at.speech is not None else 0)
 
-    def _tell(self, port: Port, inbox: str, lists: _HeartbeatColumns) -> None:
+    def _tell(self, port: ControlPort, inbox: str, lists: _HeartbeatColumns) -> None:
         waiting, begun, parts = lists
         signs = Signs(node=self._node, waiting=waiting, begun=begun, parts=parts if any(parts) else ())
         with suppress(AgentBusError):  # there is no link: the next sign will do

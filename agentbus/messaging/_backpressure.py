@@ -11,14 +11,12 @@ listens, the messages since the last answer are lost, and counted.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
 
 from ..errors import AgentBusError, NoResponders
-from ._request_call import RequestCall
-from ._serialization import FAILURE_TYPE, Pace
-
-if TYPE_CHECKING:
-    from ._port import Port
+from ._call_registry import CallRegistry
+from ._ping import PingCall
+from ._request_call import ControlPort, RequestCall
 
 STEP = 512 * 1024
 """Bytes after which a sign is asked for."""
@@ -36,9 +34,19 @@ class SendWindow:
         to: the agent's name.
     """
 
-    __slots__ = ("_asked_s", "_asking", "_port", "_to", "_unasked", "_unheard")
+    __slots__ = ("_asked_s", "_asking", "_calls", "_loop", "_on_unheard", "_port", "_to", "_unasked", "_unheard")
 
-    def __init__(self, port: Port, to: str) -> None:
+    def __init__(
+        self,
+        port: ControlPort,
+        to: str,
+        loop: asyncio.AbstractEventLoop,
+        calls: CallRegistry,
+        on_unheard: Callable[[str, int], None],
+    ) -> None:
+        self._loop = loop
+        self._calls = calls
+        self._on_unheard = on_unheard
         self._port = port
         self._to = to
         self._asking: RequestCall | None = None
@@ -52,7 +60,7 @@ class SendWindow:
         self._unheard += 1
         if self._unasked >= STEP:
             return True
-        if self._asking is None and self._port.bus.loop.time() - self._asked_s >= CHECK_S:
+        if self._asking is None and self._loop.time() - self._asked_s >= CHECK_S:
             self._ask()
         return False
 
@@ -64,16 +72,10 @@ class SendWindow:
             self._ask()
 
     def _ask(self) -> None:
-        port = self._port
-        loop = port.bus.loop
         self._unasked = 0
-        self._asked_s = loop.time()
-        self._asking = call = PingCall(loop.create_future(), self._to, self, PATIENCE_S)
-        call.begin(port.bus.deadlines, self._asked_s + PATIENCE_S)
-        try:
-            port.ask(port.route_to(Pace(), Pace, self._to, 0), Pace(), call, PATIENCE_S, "")
-        except AgentBusError as error:
-            call.fail(error)
+        self._asked_s = self._loop.time()
+        self._asking = PingCall(self._loop.create_future(), self._to, self, PATIENCE_S)
+        self._port.ping(self._asking)
 
     def check_no_more(self) -> None:
         """The agent's node is of an earlier release, and counts each question as a message that it can't handle."""
@@ -83,44 +85,7 @@ class SendWindow:
         """The sign has come, or never will."""
         self._asking = None
         call.end()
-        self._port.bus.calls.remove(call)
+        self._calls.remove(call)
         if isinstance(error, NoResponders):
-            self._port.bus.unheard(self._to, self._unheard)
+            self._on_unheard(self._to, self._unheard)
         self._unheard = 0
-
-
-class PingListener(Protocol):
-    """Asks an agent's node for a sign."""
-
-    def check_no_more(self) -> None:
-        """The agent's node is of an earlier release. `answered` follows."""
-        ...
-
-    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """The sign has come, or never will."""
-        ...
-
-
-class PingCall(RequestCall):
-    """Asks for a sign. Everything that comes in answer is one: an older node knows no `Pace`, and says so."""
-
-    __slots__ = ("_asker",)
-
-    def __init__(
-        self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
-    ) -> None:
-        super().__init__(future, f"what is sent to {to!r}", timeout_s, to)
-        self._asker = asker
-
-    def answer(self, kind: str, source: str, payload: bytes) -> None:
-        if kind == FAILURE_TYPE:
-            self._asker.check_no_more()
-        self._end(None)
-
-    def fail(self, error: AgentBusError) -> None:
-        self._end(error)
-
-    def _end(self, error: AgentBusError | None) -> None:
-        if not self.future.done():
-            self.future.set_result(("", b""))
-            self._asker.answered(self, error)

@@ -7,14 +7,13 @@ requester that has stopped waiting ignores it.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
+from ._deadline_queue import DeadlineQueue
 from ._frames import Frame
-
-if TYPE_CHECKING:
-    from ._bus import Bus
 
 PAUSE_S = 0.25
 """Seconds between two looks for a link, and before an answer that nobody has got is sent again."""
@@ -33,50 +32,62 @@ class BufferedReplies:
         bus: the node's.
     """
 
-    __slots__ = ("_bus", "_looks", "_size", "_waiting")
-
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
+    def __init__(
+        self,
+        deadlines: DeadlineQueue,
+        *,
+        connected: Callable[[], bool],
+        age_us: Callable[[Frame], int],
+        resend: Callable[[str, Frame, Callable[[], None], bool], None],
+        lost: Callable[[Frame], None],
+    ) -> None:
+        self._deadlines = deadlines
+        self._connected = connected
+        self._age_us = age_us
+        self._resend = resend
+        self._lost = lost
+        self._loop = asyncio.get_running_loop()
+        self._closed = False
         self._waiting: deque[tuple[str, Frame, float, float]] = deque()  # the last pause, and when it ends
         self._size = 0
         self._looks = False  # whether the next attempt is due
 
     def keep(self, subject: str, frame: Frame, pause_s: float = 0.0) -> None:
         """Sends that frame of answers later, `pause_s` from now at the earliest, unless it is too old by now."""
-        bus = self._bus
         # The pauses before this one are twice as long together. They count, too, as a node's clock may stand still.
-        if bus.closed or bus.clock_us() - frame.time_us > KEPT_S * 1e6 or 3 * pause_s > KEPT_S:
-            bus.counters.lost += len(frame.payloads)
+        if self._closed or self._age_us(frame) > KEPT_S * 1e6 or 3 * pause_s > KEPT_S:
+            self._lost(frame)
             return
-        self._wait(subject, frame, pause_s, bus.loop.time() + pause_s)
+        self._wait(subject, frame, pause_s, self._loop.time() + pause_s)
         while self._size > MOST_BYTES:
-            bus.counters.lost += len(self._next()[1].payloads)
+            self._lost(self._next()[1])
 
     def _wait(self, subject: str, frame: Frame, pause_s: float, due_s: float) -> None:
         self._waiting.append((subject, frame, pause_s, due_s))
         self._size += _size(frame)
         if not self._looks:
             self._looks = True
-            self._bus.deadlines.add_in(self, PAUSE_S)
+            self._deadlines.add_in(self, PAUSE_S)
 
     def expire(self) -> None:
         """Sends what is due, if there is a link."""
         self._looks = False
-        bus, now = self._bus, self._bus.loop.time()
+        now = self._loop.time()
         for _ in range(len(self._waiting)):
             subject, frame, pause_s, due_s = self._next()
-            if not bus.transport.connected:
+            if not self._connected():
                 self.keep(subject, frame)
             elif due_s > now:
                 self._wait(subject, frame, pause_s, due_s)
             else:
                 nobody = partial(self.keep, subject, frame, GROWTH * pause_s or PAUSE_S)
-                bus.send_again(subject, frame, nobody, known=pause_s > 0.0)
+                self._resend(subject, frame, nobody, pause_s > 0.0)
 
     def close(self) -> None:
         """Gives all up."""
+        self._closed = True
         while self._waiting:
-            self._bus.counters.lost += len(self._next()[1].payloads)
+            self._lost(self._next()[1])
 
     def _next(self) -> tuple[str, Frame, float, float]:
         waiting = self._waiting.popleft()

@@ -13,35 +13,26 @@ Way in: `Transport` -> `FrameSubscription` -> `FrameDecoder` (verified, decoded)
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from threading import get_ident
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from .._subjects import Subjects
-from ..errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauthorized
+from ..errors import AgentBusError, Closed
 from ..limits import Limits, Watcher
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._accepted_requests import PendingRequests
-from ._batching import MessageBatch, joined
-from ._buffered_replies import BufferedReplies
-from ._call_registry import CallRegistry, RequestCall
-from ._cause_history import CauseHistory
-from ._deadline_queue import DeadlineQueue
-from ._decoder import FrameDecoder
+from ._decoder import FrameDecoder, FrameSubscription
 from ._first_heartbeat import FirstHeartbeatTimer
-from ._frames import encode_one
+from ._frame_sender import FrameSender
 from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import Inbound, Listener
 from ._large_receive import LargeMessageReceiver
 from ._large_send import LargeMessageSender
 from ._plain_clients import PlainClientReplies
 from ._reply_inbox import BROKER_ONLY, ReplyInbox
-from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
-from ._subscription import FrameSubscription
 
 T = TypeVar("T")
 
@@ -51,28 +42,7 @@ MAX_HOPS = 64
 """Messages that cause one another beyond that many are taken for a loop."""
 
 
-@dataclass(slots=True)
-class BusCounters:
-    """The counts of a bus since it began.
-
-    Attributes:
-        frames_sent, frames_received: frames, foreign messages included.
-        messages_sent: messages in frames sent.
-        malformed: inbound bytes that were no frame of a known version, or that the guard refused.
-        lost: messages that could not be sent after the call of their sender had returned, and large ones that came and
-            could not be had whole.
-        unheard: messages that were sent to an agent that is not there.
-    """
-
-    frames_sent: int = 0
-    frames_received: int = 0
-    messages_sent: int = 0
-    malformed: int = 0
-    lost: int = 0
-    unheard: int = 0
-
-
-class Bus:
+class Bus(FrameSender):
     """A node's connection to its realm.
 
     Args:
@@ -118,46 +88,59 @@ class Bus:
         max_hops: int = MAX_HOPS,
         limits: Limits | None = None,
     ) -> None:
-        self.loop = asyncio.get_running_loop()
-        self.thread = get_ident()
-        self.transport = transport
         self.subjects = subjects
         self.node = node
-        self.epoch = epoch
+        inbox = self.inbox_of(node, epoch)
+        super().__init__(transport, inbox=inbox, epoch=epoch, clock_us=clock_us, guard=guard, on_malformed=on_malformed)
         self.max_hops = max_hops
-        self.deadlines = DeadlineQueue(self.loop)
-        self.calls = CallRegistry(self.deadlines)
-        self.counters = BusCounters()
-        self.inbox = self.inbox_of(node, epoch)
-        self.clock_us = clock_us
-        self.guard = guard
-        self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
-        self.of_identities = False
-        self.reply_end = ""
-        self._on_malformed = on_malformed
         self.limits = limits
-        self.watcher: Watcher | None = None
-        self.exceeded: dict[Hashable, float] = {}
-        self._sequence = 1
-        self.gathering: dict[tuple[str, str], MessageBatch] = {}
-        self._turn_open = False
+        self.of_identities = False
+        self.closed = False
+        self.settled = asyncio.Event()
+        self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
+        self.on_lost: Callable[[str, int, AgentBusError], None] = lambda _subject, _count, _error: None
         self._inbox_subscriptions: list[Subscription] = []
         self._shared: dict[Callable[[Bus], Any], Any] = {}
         self.pending = PendingRequests(node, self.loop)
-        self.lookout = HeartbeatMonitor(self)
-        self.calls.unsigned = FirstHeartbeatTimer(self).expect
-        self.causes = CauseHistory()
-        self.closed = False
-        self.settled = asyncio.Event()
-        self.on_answer: Callable[[str], None] | None = None
-        self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
-        self.on_lost: Callable[[str, int, AgentBusError], None] = lambda _subject, _count, _error: None
+        self.lookout = HeartbeatMonitor(self.calls, transport, self.inbox_of)
+        self.calls.unsigned = FirstHeartbeatTimer(self.calls, self.deadlines, transport).expect
         self.departures: LargeMessageSender | None = None
-        self.arrivals: LargeMessageReceiver | None = None
-        self._late = BufferedReplies(self)
-        self.reading = FrameDecoder(self)
-        self.own_inbox = ReplyInbox(self)
-        self.foreign = PlainClientReplies(self)
+        self.foreign = PlainClientReplies(self, subjects)
+        self.reading = FrameDecoder(guard, self.counters, self.foreign, self.refuse)
+        self.exceeded = self.reading.exceeded
+        self.own_inbox = ReplyInbox(
+            inbox,
+            decoder=self.reading,
+            calls=self.calls,
+            monitor=self.lookout,
+            pending=self.pending,
+            plain_listeners=self.foreign.listeners,
+            refuse=self.refuse,
+            signed=guard is not None,
+        )
+
+    @property
+    def arrivals(self) -> LargeMessageReceiver | None:
+        """Fetches incoming messages above the broker's limit; None if the node accepts none."""
+        return self.reading.large
+
+    @arrivals.setter
+    def arrivals(self, receiver: LargeMessageReceiver | None) -> None:
+        self.reading.large = receiver
+
+    @property
+    def on_answer(self) -> Callable[[str], None] | None:
+        """If set, it is called with the sender of each frame of replies."""
+        return self.own_inbox.on_answer
+
+    @on_answer.setter
+    def on_answer(self, callback: Callable[[str], None] | None) -> None:
+        self.own_inbox.on_answer = callback
+
+    @property
+    def watcher(self) -> Watcher | None:
+        """The watcher that `watch` has set."""
+        return self.reading.watcher
 
     def inbox_of(self, node: str, epoch: int) -> str:
         """Where a node hears answers in one of its lives."""
@@ -176,7 +159,7 @@ class Bus:
 
     def watch(self, watcher: Watcher | None) -> None:
         """Sets the watcher, which decides whose messages are accepted, and is notified of violations; None for none."""
-        self.watcher = watcher
+        self.reading.watcher = watcher
         if self.guard is not None:
             self.guard.watcher = watcher
 
@@ -220,198 +203,13 @@ class Bus:
     def trust_broker_only(self) -> None:
         """Call it before `open` in a realm with identities. Then "no responders" counts only on subjects that no client
         may publish to, and unsigned requests are answered only into inboxes."""
-        self.of_identities = True
+        self.of_identities = self.own_inbox.broker_only = self.foreign.inboxes_only = True
         self.reply_end = BROKER_ONLY
 
     @property
     def unconfirmed(self) -> int:
         """Messages that were sent just before a link was lost, and may not have reached the broker, at most."""
         return self.transport.unconfirmed if isinstance(self.transport, Confirming) else 0
-
-    # -- out -------------------------------------------------------------------------------------------------------
-
-    def take_numbers(self, count: int) -> int:
-        """The first of `count` fresh sequence numbers."""
-        first = self._sequence
-        self._sequence = first + count
-        return first
-
-    def hold(self) -> None:
-        """Sends all further messages of this turn of the event loop at its end, with one write."""
-        if not self._turn_open:
-            self._turn_open = True
-            self.loop.call_soon(self.end_turn)
-
-    def gathered(self, lane: MessageBatch) -> None:
-        """The lane has got its first message: it goes at once when the turn has sent nothing yet, else at its end."""
-        if self._turn_open:
-            self.yield_to(lane)
-            self.gathering[lane.source, lane.subject] = lane
-            return
-        self._turn_open = True
-        self.loop.call_soon(self.end_turn)
-        self.emit(lane)
-
-    def yield_to(self, lane: MessageBatch) -> None:
-        """Sends the messages of another lane of the same sender to the same subject first, which keeps their order."""
-        earlier = self.gathering.pop((lane.source, lane.subject), None)
-        if earlier is not None and earlier is not lane and earlier.payloads:
-            self.emit(earlier)
-
-    def end_turn(self) -> None:
-        """Completes and sends the frames of all lanes."""
-        self._turn_open = False
-        if self.gathering:
-            dirty, self.gathering = self.gathering, {}
-            lanes = joined(dirty.values())
-            if len(lanes) > 1:
-                self.transport.hold()
-            for lane in lanes:
-                self.emit(lane)
-
-    def emit(self, lane: MessageBatch, nobody: Callable[[], None] | None = None) -> None:
-        """Completes a lane's frame and sends it. If that fails, its calls fail, and other messages are counted.
-
-        Args:
-            nobody: called if the broker says that nobody has got the frame.
-        """
-        frame, calls = lane.take(self.epoch, self.take_numbers(len(lane.payloads)), self.clock_us())
-        self._send(lane.subject, frame, calls, nobody)
-
-    def begins_turn(self) -> bool:
-        """Whether this turn of the event loop has sent nothing yet. The next message goes at once then, by itself."""
-        if self._turn_open:
-            return False
-        self._turn_open = True
-        self.loop.call_soon(self.end_turn)
-        return True
-
-    def send_one(
-        self, lane: MessageBatch, payload: bytes, deadline_ms: int, call: RequestCall | None, answer: int = 0
-    ) -> None:
-        """Sends a request or an answer without a cause in a frame of its own; otherwise like `emit`.
-
-        Args:
-            deadline_ms, call: of a request.
-            answer: of an answer, the number of the request.
-        """
-        if self.gathering:
-            self.yield_to(lane)
-        number, subject = self._sequence, lane.subject
-        self._sequence = number + 1
-        head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
-        calls = () if call is None else (call,)
-        if self._sealed_takers or (calls and lane.asking is None):
-            deadlines, answers = [deadline_ms] if calls else [], [answer] if answer else []
-            self._send(subject, Frame(*head, [payload], deadlines, [], answers, asking=lane.asking), calls)
-            return
-        reply = ""
-        if call is not None:
-            self.calls.add(number, call)
-            reply = f"{self.inbox}_{number}_1{self.reply_end}"
-        try:
-            body = encode_one(head, payload, deadline_ms, answer, lane.asking)
-            self.transport.send(subject, self._signed(body, subject, reply, lane.source), reply)
-        except (AgentBusError, ValueError, TypeError) as error:
-            self._unsent(subject, error, calls, Frame(*head, [payload], answers=[answer] if answer else ()))
-            return
-        self.counters.frames_sent += 1
-        self.counters.messages_sent += 1
-        self.causes.sent_one(subject, head, answer)
-
-    def _send(
-        self,
-        subject: str,
-        frame: Frame,
-        calls: Sequence[RequestCall],
-        nobody: Callable[[], None] | None = None,
-        *,
-        known: bool = False,
-    ) -> None:
-        count, first = len(frame.payloads), frame.sequence
-        reply = ""
-        if calls or nobody is not None:
-            # The broker's reports come to the reply subject, and have no other way to name the requests.
-            reply = f"{self.inbox}_{first}_{count}{self.reply_end}"
-            if nobody is not None:
-                self.calls.unheard.watch(first, nobody)
-            for number, call in enumerate(calls, first):
-                if call.future.done():  # it was left before it was sent
-                    call.sequence = number
-                    self.calls.leave(call)
-                else:
-                    self.calls.add(number, call)
-        try:
-            self.transport.send(subject, self.seal(subject, frame, reply), reply)
-        except (AgentBusError, ValueError, TypeError) as raised:
-            self._unsent(subject, raised, calls, frame)
-            return
-        counters = self.counters
-        counters.frames_sent += 1
-        counters.messages_sent += count
-        if (calls or frame.answers or self._sealed_takers) and not known:
-            self.causes.sent(subject, frame)
-
-    def send_again(self, subject: str, frame: Frame, nobody: Callable[[], None], *, known: bool) -> None:
-        """Sends a frame of answers that could not be sent before, or that nobody has got; `nobody`: as for `emit`.
-        `known`: `causes` has it."""
-        frame.sequence = self.take_numbers(len(frame.payloads))
-        self._send(subject, frame, (), nobody, known=known)
-
-    def _unsent(self, subject: str, raised: Exception, calls: Sequence[RequestCall], frame: Frame) -> None:
-        """A frame could not be sent: its calls fail, whole answers wait for the next link, the others are counted."""
-        if frame.answers and not frame.parts and isinstance(raised, NotConnected):
-            self._late.keep(subject, frame)
-            return
-        error = raised if isinstance(raised, AgentBusError) else SchemaMismatch(f"it can't be sent: {raised}")
-        self.counters.lost += len(frame.payloads) - len(calls)
-        if isinstance(error, Unauthorized):
-            self._on_malformed(subject, error)
-        for call in calls:
-            call.fail(error)
-
-    def seal(self, subject: str, frame: Frame, reply: str = "", *, durable: bool = False) -> bytes:
-        """The frame's bytes as they travel. Raises `Unauthorized` when the guard refuses its sender."""
-        for take in self._sealed_takers:
-            take(subject, frame)
-        return self._signed(encode_frame(frame), subject, reply, frame.source, durable=durable)
-
-    def seal_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
-        """The same of a durable event, alone in its frame. `lane`, which must be empty, says whose it is."""
-        if cause or self._sealed_takers:
-            lane.put(payload, cause)
-            frame, _ = lane.take(self.epoch, number, self.clock_us())
-            body = self.seal(lane.subject, frame, durable=True)
-            self.causes.sent(lane.subject, frame)
-            return body
-        head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
-        body = self._signed(encode_one(head, payload, 0, 0, None), lane.subject, "", lane.source, durable=True)
-        self.causes.sent_event(lane.subject, head)
-        return body
-
-    def _signed(self, body: bytes, subject: str, reply: str, source: str, *, durable: bool = False) -> bytes:
-        if self.guard is None:
-            return PLAIN + body
-        return SEALED + self.guard.seal(
-            body, subject=subject, reply=reply, source=source, epoch=self.epoch, durable=durable
-        )
-
-    @property
-    def observed(self) -> bool:
-        """Whether somebody wants to see each frame that is sent."""
-        return bool(self._sealed_takers)
-
-    def hand_sealed_to(self, take: Callable[[str, Frame], None]) -> Callable[[], None]:
-        """Calls `take` with each complete frame and its subject, just before it is sent. The returned function ends
-        that. `take` must neither wait, nor raise, nor change the frame."""
-        self._sealed_takers += (take,)
-
-        def end() -> None:
-            self._sealed_takers = tuple(taker for taker in self._sealed_takers if taker is not take)
-
-        return end
-
-    # -- in --------------------------------------------------------------------------------------------------------
 
     def listen(self, subject: str, listener: Listener, type_name: str = "", queue: str = "") -> Subscription:
         """Hands all that comes on `subject`, a pattern, to `listener`.
@@ -421,7 +219,9 @@ class Bus:
             queue: the queue group, if any.
         """
         name = f"{subject} {queue}" if self.guard is not None else ""
-        return self.transport.subscribe(subject, FrameSubscription(self, name, type_name, listener).receive, queue)
+        return self.transport.subscribe(
+            subject, FrameSubscription(self.reading, name, type_name, listener).receive, queue
+        )
 
     def hear(self, type_name: str, listener: Listener) -> None:
         """See `ReplyInbox.hear`."""

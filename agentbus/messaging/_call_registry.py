@@ -9,18 +9,13 @@ therefore holds the first sequence number of the frame and the number of its req
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import repeat
-from typing import TYPE_CHECKING
+from itertools import repeat, takewhile
 
 from ..errors import AgentBusError, NoResponders
 from ._deadline_queue import DeadlineQueue
 from ._gather_call import GatherCall, Replies, Reply
-from ._no_responders import NoResponderTracker
-from ._request_call import WITHOUT_FRAMES, R, RequestCall, parse_reply
+from ._request_call import WITHOUT_FRAMES, ControlPort, R, RequestCall, parse_reply
 from ._serialization import MAX_FRAME_MESSAGES, Frame
-
-if TYPE_CHECKING:
-    from ._port import Port
 
 __all__ = ["WITHOUT_FRAMES", "RequestCall", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
 
@@ -28,6 +23,10 @@ LOOK_S = 1.0
 """Seconds between two looks at the open calls."""
 LEFT = 16_384
 """Calls that were left, of which a node remembers that nobody waits."""
+KEPT_S = 10.0
+"""Seconds for which a frame is remembered at least; at most twice as many."""
+MOST = 16_384
+"""Frames that are remembered at most; the oldest are forgotten."""
 
 
 class CallRegistry:
@@ -54,7 +53,7 @@ class CallRegistry:
         self.pop = self.open.pop
         self.meant: Callable[[str], str] = lambda _: ""
         self.unsigned: Callable[[RequestCall], None] = lambda _: None
-        self.left: dict[int, Port] = {}
+        self.left: dict[int, ControlPort] = {}
         self.unheard = NoResponderTracker(deadlines)
 
     def __len__(self) -> int:
@@ -150,6 +149,51 @@ class CallRegistry:
         for call in list(self.open.values()):
             call.fail(error)
         self.open.clear()
+
+
+class NoResponderTracker:
+    """One node's.
+
+    Args:
+        deadlines: the node's.
+    """
+
+    __slots__ = ("_deadlines", "_last", "_looks", "_nobody")
+
+    def __init__(self, deadlines: DeadlineQueue) -> None:
+        self._deadlines = deadlines
+        self._nobody: dict[int, Callable[[], None]] = {}  # by the frame's number; numbers ascend
+        self._last = 0  # the newest frame at the last look
+        self._looks = False  # whether the next look is due
+
+    def __len__(self) -> int:
+        return len(self._nobody)
+
+    def watch(self, number: int, nobody: Callable[[], None]) -> None:
+        """Remembers to call `nobody` for the frame of that number."""
+        if len(self._nobody) >= MOST:
+            del self._nobody[next(iter(self._nobody))]
+        self._nobody[number] = nobody
+        if not self._looks:
+            self._last = number - 1
+            self._look_later()
+
+    def take(self, number: int) -> Callable[[], None] | None:
+        """What is to be done for the frame of that number, once; None for an unknown one."""
+        return self._nobody.pop(number, None)
+
+    def expire(self) -> None:
+        """Forgets the frames that were there at the last look."""
+        for number in list(takewhile(lambda number: number <= self._last, self._nobody)):
+            del self._nobody[number]
+        self._looks = False
+        if self._nobody:
+            self._last = next(reversed(self._nobody))
+            self._look_later()
+
+    def _look_later(self) -> None:
+        self._looks = True
+        self._deadlines.add_in(self, KEPT_S)
 
 
 def _numbers(first: int, count: int) -> range:

@@ -10,9 +10,10 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import accumulate
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from ._frames import Head
+from ._inbound_message import Inbound
 from ._serialization import (
     FAILURE_TYPE,
     NO_CAUSE,
@@ -28,10 +29,6 @@ from ._serialization import (
     full_name,
     to_failure,
 )
-
-if TYPE_CHECKING:
-    from ._inbound_message import Inbound
-    from ._port import Port
 
 KEPT = 16_384
 """Messages that a node keeps."""
@@ -119,6 +116,12 @@ class _FrameRecord(NamedTuple):
     ends: Sequence[bytes] = ()
 
 
+class HeadSource(Protocol):
+    """The part of a `Port` that gives a new message its identity."""
+
+    def new_head(self, type_name: str, hops: int) -> Head: ...
+
+
 def place_of(message_id: str) -> tuple[int, int]:
     """The epoch and the number in an id; (-1, -1) in that of a foreign client's message. They identify a message of a
     node even without its sender."""
@@ -165,7 +168,7 @@ class CauseHistory:
         if self._count > MOST:
             self._forget()
 
-    def left(self, port: Port, inbound: Inbound, index: int, parts: int) -> None:
+    def left(self, port: HeadSource, inbound: Inbound, index: int, parts: int) -> None:
         """Keeps that nobody waited for an agent's answer any more.
 
         Args:
@@ -175,8 +178,8 @@ class CauseHistory:
         """
         if inbound.foreign or not inbound.reply:
             return
-        bus, frame = port.bus, inbound.frame
-        head = (LEFT_TYPE, port.source, bus.epoch, frame.hops + 1, bus.take_numbers(1), bus.clock_us())
+        frame = inbound.frame
+        head = port.new_head(LEFT_TYPE, frame.hops + 1)
         ends = [LastPart(parts=parts).SerializeToString()]
         self._add(_FrameRecord(1, inbound.inbox, *head, answers=[frame.sequence + index], ends=ends))
 

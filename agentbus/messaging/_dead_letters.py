@@ -9,14 +9,14 @@ see `dead_content`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
 from ..transports._interface import Inspecting, Job, StoredMessage
 from ..transports._store_validation import MESSAGE_ID
-from ._dead_letter_payloads import give_back, keep_content, kept_content
+from ._bus import Bus
 from ._durable_streams import (
     DEAD_ATTEMPTS,
     DEAD_BEHAVIOR,
@@ -42,6 +42,8 @@ REST_TYPE = f"{RETURNED}.{_REST}"
 V = TypeVar("V")
 LOOK_S = 5.0
 """Seconds within which the next letter has to come."""
+HEAD = 1024
+"""Bytes that headers take beside a piece, at most."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,6 +232,45 @@ class DeadLetters:
                 f"{error}: dead letters are for the role operator; a realm that is older than this version needs "
                 "`agentbus realm push` first"
             ) from None
+
+
+async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:
+    """Stores the content of an event among the dead letters. Returns the header that says where: its place in the
+    stream of content, and the number of the last piece. Raises `StorageFailed`, `NotConnected`."""
+    most, subject, last = bus.transport.max_payload, bus.subjects.dead(_REST), 0
+    size = max(most - HEAD, most // 2)
+    for at in range(0, len(job.content), size):
+        piece, before = job.content[at : at + size], {DEAD_CONTENT: f"{job.where} {last}"}
+        last = (await bus.transport.store(subject, piece, message_id=f"{identity}:{at}", headers=before)).sequence
+    return f"{job.where} {last}"
+
+
+async def kept_content(bus: Bus, streams: DurableStreams, told: str) -> AsyncIterator[StoredMessage]:
+    """The pieces that a header leads to, the last one first. What the stream has dropped is left out."""
+    subject, number = f"{bus.subjects.realm}.dead.{_REST}", _piece_number(told)
+    while number:
+        piece = await bus.transport.after(streams.dead, subject, number - 1)
+        if piece is None or piece.sequence != number:
+            return
+        yield piece
+        before = _piece_number((piece.headers or {}).get(DEAD_CONTENT, ""))
+        number = before if before < number else 0  # else a false letter would never end
+
+
+def _piece_number(told: str) -> int:
+    text = told.rpartition(" ")[2]
+    return int(text) if text.isascii() and text.isdecimal() and len(text) < 20 else 0
+
+
+async def give_back(bus: Bus, streams: DurableStreams, told: str) -> None:
+    """Puts the content of a letter back to where its event refers to. Raises `StorageFailed`, `StorageFull`."""
+    pieces = [piece async for piece in kept_content(bus, streams, told)]
+    first = (pieces[-1].headers or {}).get(DEAD_CONTENT, "") if pieces else ""
+    if not first.endswith(" 0"):
+        raise StorageFailed(f"{streams.dead} has dropped the content of this event: drop the letter")
+    if bus.departures is not None:
+        content = b"".join(piece.body for piece in reversed(pieces))
+        await bus.departures.keep("a dead letter's event", content, 5.0, told.rpartition(" ")[0])
 
 
 def _letter(message: StoredMessage, realm: str) -> tuple[DeadLetter, int]:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import asyncio
+from collections.abc import Callable, Hashable
 
-from ..errors import NotYetTrusted, SchemaMismatch, Unauthorized
-from ..limits import FLOOD, INVALID
-from ._inbound_message import Inbound, is_json
+from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
+from ..limits import FLOOD, INVALID, Watcher
+from ..transports._interface import FrameGuard, Headers, Job, Opened
+from ._frame_sender import BusCounters
+from ._inbound_message import Inbound, Listener, is_json
+from ._large_receive import LargeMessageReceiver
+from ._plain_clients import PlainClientReplies
 from ._serialization import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
-
-if TYPE_CHECKING:
-    from ..transports._interface import Headers, Job, Opened
-    from ._bus import Bus
 
 
 class FrameDecoder:
@@ -21,10 +22,23 @@ class FrameDecoder:
         bus: the node's.
     """
 
-    __slots__ = ("_bus",)
+    __slots__ = ("_counters", "_guard", "_loop", "_plain", "_refuse", "exceeded", "large", "watcher")
 
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
+    def __init__(
+        self,
+        guard: FrameGuard | None,
+        counters: BusCounters,
+        plain: PlainClientReplies,
+        refuse: Callable[[str, AgentBusError], None],
+    ) -> None:
+        self._guard = guard
+        self._counters = counters
+        self._plain = plain
+        self._refuse = refuse
+        self._loop = asyncio.get_running_loop()
+        self.watcher: Watcher | None = None
+        self.exceeded: dict[Hashable, float] = {}
+        self.large: LargeMessageReceiver | None = None
 
     def decode(
         self,
@@ -41,32 +55,30 @@ class FrameDecoder:
         A signed frame that is refused is not answered. It may be a copy of a request that another agent is answering,
         and an answer would end that request.
         """
-        bus = self._bus
         try:
             return self._decoded(subject, body, reply, headers, type_name, ear, durable=False)
         except (SchemaMismatch, Unauthorized) as error:
-            bus.refuse(subject, error)
-            if reply and (bus.guard is None or body[:2] != SEALED):
-                bus.answer_foreign(reply, None, error, json=is_json(headers))
+            self._refuse(subject, error)
+            if reply and (self._guard is None or body[:2] != SEALED):
+                self._plain.answer(reply, None, error, json=is_json(headers))
             return None
 
     def decode_stored(self, job: Job, type_name: str) -> Inbound:
         """A durable event. Raises `SchemaMismatch`, `Unauthorized` and `NotYetTrusted`, counted and told."""
-        bus = self._bus
         body = job.body
         try:
-            if bus.guard is None and body[:2] == PLAIN:  # as `_decoded`, in fewer steps
+            if self._guard is None and body[:2] == PLAIN:  # as `_decoded`, in fewer steps
                 frame = decode_frame(body[2:])
                 if frame.type == type_name and len(frame.payloads) == 1:
-                    bus.counters.frames_received += 1
-                    inbound = Inbound(frame, job.subject, "", bus.loop.time(), "", job)
+                    self._counters.frames_received += 1
+                    inbound = Inbound(frame, job.subject, "", self._loop.time(), "", job)
                     inbound.weight = len(body)
                     return inbound
             inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
             if (count := len(inbound.frame.payloads)) != 1:
                 raise SchemaMismatch(f"{count} messages in a frame of durable events: store each by itself")
         except (SchemaMismatch, Unauthorized) as error:
-            bus.refuse(job.subject, error)
+            self._refuse(job.subject, error)
             raise
         inbound.job = job
         return inbound
@@ -74,14 +86,13 @@ class FrameDecoder:
     def _decoded(
         self, subject: str, body: bytes, reply: str, headers: Headers | None, type_name: str, ear: str, *, durable: bool
     ) -> Inbound:
-        bus = self._bus
-        bus.counters.frames_received += 1
+        self._counters.frames_received += 1
         if body[:1] != b"\x00":
-            return Inbound.foreign_of(subject, body, reply, headers, type_name, bus.loop.time())
+            return Inbound.foreign_of(subject, body, reply, headers, type_name, self._loop.time())
         frame, opened = self.open(subject, body, reply, ear, durable)
-        if type_name and frame.type != type_name and not (frame.type == LARGE_TYPE and bus.arrivals is not None):
+        if type_name and frame.type != type_name and not (frame.type == LARGE_TYPE and self.large is not None):
             raise SchemaMismatch(f"a {frame.type} on a subject of {type_name}")
-        inbound = Inbound(frame, subject, reply, bus.loop.time())
+        inbound = Inbound(frame, subject, reply, self._loop.time())
         inbound.opened = opened
         inbound.weight = len(body)
         return inbound
@@ -89,8 +100,7 @@ class FrameDecoder:
     def open(self, subject: str, body: bytes, reply: str, ear: str, durable: bool) -> tuple[Frame, Opened | None]:
         """The frame in these bytes, and how it was signed. Raises `SchemaMismatch`, `Unauthorized` and `NotYetTrusted`.
         For the arguments see `FrameGuard.open`."""
-        bus = self._bus
-        start, guard = body[:2], bus.guard
+        start, guard = body[:2], self._guard
         if start == PLAIN:
             if guard is not None:
                 raise Unauthorized(f"a frame on {subject!r} is not signed, and this node accepts only signed ones")
@@ -103,8 +113,8 @@ class FrameDecoder:
                 frame = self._believed(decode_frame(inner), opened, subject)
             except (SchemaMismatch, Unauthorized):
                 # The signature is genuine, so the mistake is the signer's own.
-                if bus.watcher is not None:
-                    bus.watcher.saw(opened.key, INVALID)
+                if self.watcher is not None:
+                    self.watcher.saw(opened.key, INVALID)
                 raise
             if opened.unheard is not None:
                 # The sender is graylisted. This frame is a sample, which only shows whether it still sends too much.
@@ -115,13 +125,12 @@ class FrameDecoder:
 
     def _goes_on(self, opened: Opened, frames: int, seconds: float, messages: int) -> None:
         """Tells of a flood that goes on though its sender is not heard. `messages` are those of its last frame."""
-        bus = self._bus
-        per_s = bus.exceeded.get(opened.key)
-        if per_s is None or bus.watcher is None:
+        per_s = self.exceeded.get(opened.key)
+        if per_s is None or self.watcher is None:
             return
         beyond = frames * messages - per_s * seconds
         if beyond > 0:
-            bus.watcher.saw(opened.key, FLOOD, beyond / per_s)
+            self.watcher.saw(opened.key, FLOOD, beyond / per_s)
 
     def _believed(self, frame: Frame, opened: Opened, subject: str) -> Frame:
         """The frame, if it speaks in the names that its key may speak in. Raises `Unauthorized`."""
@@ -131,3 +140,34 @@ class FrameDecoder:
             if name != opened.source and not opened.speaks_as(name):
                 raise Unauthorized(f"answers on {subject!r} by {opened.source!r} say that they are by {name!r}")
         return frame
+
+
+class FrameSubscription:
+    """Reads what comes and hands it to a listener. A node of many agents has several for each, so they are small.
+
+    Args:
+        bus: the node's.
+        name: tells the subscriptions of a node apart, for its guard.
+        type_name: the type expected there; if empty, the subject's last token says it.
+        listener: hears each message.
+    """
+
+    __slots__ = ("_decoder", "_listener", "_name", "_type_name")
+
+    def __init__(self, decoder: FrameDecoder, name: str, type_name: str, listener: Listener) -> None:
+        self._decoder = decoder
+        self._name = name
+        self._type_name = type_name
+        self._listener = listener
+
+    def receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+        """See `Receiver`."""
+        decoder = self._decoder
+        inbound = decoder.decode(subject, body, reply, headers, self._type_name, self._name)
+        if inbound is None:
+            return
+        large = decoder.large
+        if large is not None and (large.waiting or inbound.frame.type == LARGE_TYPE):
+            large.take(inbound, self._listener, self._type_name)
+        else:
+            self._listener(inbound)

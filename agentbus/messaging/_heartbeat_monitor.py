@@ -12,17 +12,15 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
 from .._subjects import check_name
 from ..errors import AgentBusError, SchemaMismatch, SubjectError
+from ..transports._interface import Transport
+from ._call_registry import CallRegistry
 from ._request_call import RequestCall, Responder
 from ._serialization import Frame, Left, Pace, Signs
-
-if TYPE_CHECKING:
-    from ._bus import Bus
 
 SILENCE_S = 3.0
 """Seconds without a sign of life after which an agent is taken for lost."""
@@ -44,12 +42,24 @@ class HeartbeatMonitor:
         living: the life of the living agent of a name, by the peers' view; 0 if it knows none.
     """
 
-    __slots__ = ("_asked", "_bus", "_calls", "_due_s", "_linked_s", "_loop", "_timer", "_watched", "living")
+    __slots__ = (
+        "_asked",
+        "_calls",
+        "_due_s",
+        "_inbox_of",
+        "_linked_s",
+        "_loop",
+        "_timer",
+        "_transport",
+        "_watched",
+        "living",
+    )
 
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
-        self._calls = bus.calls
-        self._loop = bus.loop
+    def __init__(self, calls: CallRegistry, transport: Transport, inbox_of: Callable[[str, int], str]) -> None:
+        self._calls = calls
+        self._transport = transport
+        self._inbox_of = inbox_of
+        self._loop = asyncio.get_running_loop()
         self._watched: dict[RequestCall, None] = {}
         self._asked: dict[str, float] = {}
         self._linked_s = self._due_s = 0.0
@@ -67,7 +77,7 @@ class HeartbeatMonitor:
     def where(self, node: str, epoch: int) -> str:
         """A node's inbox. Raises `SchemaMismatch` for a node that has no name."""
         try:
-            return self._bus.inbox_of(check_name(node, "node"), epoch)
+            return self._inbox_of(check_name(node, "node"), epoch)
         except SubjectError as error:
             raise SchemaMismatch(str(error)) from None
 
@@ -160,7 +170,7 @@ class HeartbeatMonitor:
     def _look(self) -> None:
         self._timer = None
         now = self._loop.time()
-        if not self._bus.transport.connected or now - self._due_s > FRESH_S:
+        if not self._transport.connected or now - self._due_s > FRESH_S:
             self._linked_s = now  # no sign could come, or this node has stood still: the silence is its own
         lives: dict[str, int] = {}
         for call in list(self._watched):

@@ -16,19 +16,17 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
 from contextlib import suppress
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ..transports._interface import Job, JobView
+from ._call_registry import CallRegistry
 from ._inbound_message import Inbound, Listener
 from ._large_send import MOST, SLOWEST, PayloadStore, check_size, unkept
 from ._request_call import RequestCall
 from ._serialization import LARGE_TYPE, Frame, LargeMessage
-
-if TYPE_CHECKING:
-    from ._port import Port
 
 ROOM = 2 * MOST
 """Bytes of the messages that are fetched at once, or were and wait for an earlier one."""
@@ -60,11 +58,15 @@ class LargeMessageReceiver:
         waiting: what has to wait for an earlier large message, by listener, sender and subject.
     """
 
-    def __init__(self, carrier: PayloadStore, port: Port) -> None:
+    def __init__(self, carrier: PayloadStore, port: Any) -> None:
         self._carrier = carrier
-        self._port = port
-        self._bus = port.bus
-        self._loop = port.bus.loop
+        self._node = port.source
+        self._inbox = port.bus.inbox
+        self._calls: CallRegistry = port.bus.calls
+        self._refuse = port.bus.refuse
+        self._lost = port.bus.lost
+        self._reply_error = port._reply_error_as
+        self._loop = asyncio.get_running_loop()
         self.waiting: dict[Hashable, deque[_QueuedMessage]] = {}
         self._count = self._weight = 0
         self._used = self._fetching = 0
@@ -95,7 +97,7 @@ class LargeMessageReceiver:
             try:
                 told = self._told(inbound, type_name)
             except AgentBusError as error:
-                self._bus.refuse(inbound.subject, error)
+                self._refuse(inbound.subject, error)
                 self._answer(inbound, error)
                 return
             whole = self._begin(self._whole(inbound, told), f"fetch a {told.type} of {inbound.frame.source!r}")
@@ -167,17 +169,17 @@ class LargeMessageReceiver:
     def _give_up(self, inbound: Inbound, error: AgentBusError) -> None:
         """A message can't be had. Its sender is told if it waits for an answer; otherwise it is lost, and counted."""
         if not inbound.reply:
-            self._bus.lost(inbound.subject, len(inbound.frame.payloads), error)
+            self._lost(inbound.subject, len(inbound.frame.payloads), error)
         self._answer(inbound, error)
 
     def _answer(self, inbound: Inbound, error: AgentBusError) -> None:
         if not inbound.reply:
             return
         _, kind, agent, *_ = inbound.subject.split(".")
-        port = self._port.named(agent) if kind == "to" else self._port  # the answer of another one would not count
+        source = agent if kind == "to" else self._node  # the caller ignores replies from other agents
         for number in range(len(inbound.frame.payloads)):
             with suppress(AgentBusError):
-                port.reply_error(inbound.inbox, inbound.frame.sequence + number, error, inbound.frame.hops + 1)
+                self._reply_error(source, inbound.inbox, inbound.frame.sequence + number, error, inbound.frame.hops + 1)
 
     # -- answers ---------------------------------------------------------------------------------------------------
 
@@ -186,7 +188,7 @@ class LargeMessageReceiver:
         strangers = 0
         sources = frame.sources or repeat(frame.source)
         for sequence, source, payload in zip(frame.answers, sources, frame.payloads, strict=False):
-            call = self._bus.calls.get(sequence)
+            call = self._calls.get(sequence)
             if call is None:
                 continue
             if call.of and call.of != source:
@@ -226,7 +228,7 @@ class LargeMessageReceiver:
 
     async def fetch(self, told: LargeMessage) -> bytes:
         """The bytes of an answer. Raises `ContentFailed`, `DeadlineExceeded`, `NotConnected`."""
-        whole = await self._fetched(told, self._bus.inbox, LONGEST_S)
+        whole = await self._fetched(told, self._inbox, LONGEST_S)
         self._leave(len(whole))
         return whole
 
@@ -260,7 +262,7 @@ class LargeMessageReceiver:
         self._left.set()
 
     def _begin(self, work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
-        task = self._loop.create_task(work, name=f"{self._port.source}: {name}")
+        task = self._loop.create_task(work, name=f"{self._node}: {name}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task

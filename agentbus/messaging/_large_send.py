@@ -10,15 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-from ..errors import AgentBusError, ContentFailed, PayloadTooLarge
+from ..errors import ContentFailed, PayloadTooLarge
 from ._serialization import LargeMessage
-
-if TYPE_CHECKING:
-    from ._port import Port, RequestRoute
-    from ._request_call import RequestCall
-    from ._serialization import Cause
 
 MOST = 64 << 20
 """Bytes of the largest message: what a mailbox has room for by default, and protobuf reads well."""
@@ -81,62 +76,8 @@ class LargeMessageSender:
         check_size(kind, len(payload))
         return await self._carrier.keep(kind, payload, timeout_s, where)
 
-    async def put(self, port: Port, subject: str, kind: str, payload: bytes, hops: int, cause: Cause | str) -> bool:
-        """Sends a message that wants no answer; otherwise like `Port.put`."""
-        large = await self.pack(kind, payload, subject)
-        port.put_alone(subject, large, hops, cause)
-        return port.bus.transport.congested
-
-    def ask(
-        self,
-        port: Port,
-        route: RequestRoute[Any],
-        payload: bytes,
-        call: RequestCall,
-        timeout_s: float,
-        cause: Cause | str,
-    ) -> None:
-        """Sends a request; otherwise like `Port.ask`. Later errors end the call. Raises `PayloadTooLarge`."""
-        check_size(route.lane.type_name, len(payload))
-        call.note(port.bus.deadlines)  # else nobody does: the call is not open before it is sent
-        call.allow(len(payload) / SLOWEST)  # to add it to the store; as much again for the transfer
-        self._begin(self._ask(port, route, payload, call, timeout_s, cause), f"{port.source}: ask {route.what}")
-
-    async def _ask(
-        self,
-        port: Port,
-        route: RequestRoute[Any],
-        payload: bytes,
-        call: RequestCall,
-        timeout_s: float,
-        cause: Cause | str,
-    ) -> None:
-        lane, began_s = route.lane, self._loop.time()
-        try:
-            large = await self.pack(lane.type_name, payload, lane.subject)
-            if call.future.done():  # nobody waits any more
-                return
-            if lane.asking is None or not lane.asking.queue_ms:
-                timeout_s = max(0.001, timeout_s - (self._loop.time() - began_s))
-            way = port.route(lane.subject, large, route.reply, lane.hops, alone=True, to=route.to, asking=lane.asking)
-            call.allow(len(payload) / SLOWEST)
-            port.ask(way, large, call, timeout_s, cause)
-        except AgentBusError as error:
-            call.fail(error)
-
-    def reply(self, port: Port, inbox: str, sequence: int, kind: str, payload: bytes, hops: int) -> None:
-        """Answers a request; otherwise like `Port.reply`."""
-        self._begin(self._reply(port, inbox, sequence, kind, payload, hops), f"{port.source}: answer with a {kind}")
-
-    async def _reply(self, port: Port, inbox: str, sequence: int, kind: str, payload: bytes, hops: int) -> None:
-        try:
-            large = await self.pack(kind, payload, inbox)
-        except AgentBusError as error:
-            port.reply_error(inbox, sequence, error, hops)
-        else:
-            port.reply(inbox, sequence, large, hops)
-
-    def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        """Send a message in a background task, which `end` waits for and `close` cancels."""
         task = self._loop.create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import EncodeError, Message
 
+from .._subjects import Subjects
 from ..errors import AgentBusError, PayloadTooLarge, SchemaMismatch
+from ._frame_sender import FrameSender
 from ._inbound_message import JSON_CONTENT, PART, PARTS, foreign_headers
 from ._serialization import to_failure, to_json
-
-if TYPE_CHECKING:
-    from ._bus import Bus
 
 
 class PlainClientReplies:
@@ -26,24 +24,26 @@ class PlainClientReplies:
             of `watch_for`; whoever has asked for the number removes it.
     """
 
-    __slots__ = ("_bus", "listeners")
+    __slots__ = ("_sender", "_subjects", "inboxes_only", "listeners")
 
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
+    def __init__(self, sender: FrameSender, subjects: Subjects) -> None:
+        self._sender = sender
+        self._subjects = subjects
+        self.inboxes_only = False
         self.listeners: dict[int, Callable[[], None]] = {}
 
     def watch_for(self, nobody: Callable[[], None]) -> int:
         """The number with which `answer_part` asks the broker to tell if nobody listens: then `nobody` is called."""
-        number = self._bus.take_numbers(1)
+        number = self._sender.take_numbers(1)
         self.listeners[number] = nobody
         return number
 
     def answer_part(self, reply: str, part: Message | None, number: int, watch: int, *, json: bool = False) -> bool:
         """Sends part `number` of an answer to a client that uses plain protobuf or JSON; without a part, the end of the
         answer, which had so many. Returns False if the client may get no answer there."""
-        bus = self._bus
-        if bus.of_identities and not bus.subjects.is_inbox(reply):
-            bus.counters.lost += 1
+        sender = self._sender
+        if self.inboxes_only and not self._subjects.is_inbox(reply):
+            sender.counters.lost += 1
             return False
         headers = {PART if part is not None else PARTS: str(number)}
         body = b""
@@ -51,23 +51,23 @@ class PlainClientReplies:
             body = to_json(part) if json else part.SerializeToString()
             if json:
                 headers["Content-Type"] = JSON_CONTENT
-        watched = f"{bus.inbox}_{watch}_1{bus.reply_end}"
-        bus.transport.send(reply, body, watched if part is not None else "", headers)
+        watched = f"{sender.inbox}_{watch}_1{sender.reply_end}"
+        sender.transport.send(reply, body, watched if part is not None else "", headers)
         return True
 
     def answer(self, reply: str, message: Message | None, error: BaseException | None, *, json: bool = False) -> None:
         """Answers a request, in JSON if `json`."""
-        bus = self._bus
+        sender = self._sender
         # A foreign client can name any subject for its answer. Outside of the inboxes, it would make use of this node's
         # permissions.
-        if bus.of_identities and not bus.subjects.is_inbox(reply):
-            bus.counters.lost += 1
+        if self.inboxes_only and not self._subjects.is_inbox(reply):
+            sender.counters.lost += 1
             return
         headers: dict[str, str] = {}
         body = b""
         if error is not None:
             # The headers repeat its text, and JSON makes it longer, so it may take only a part of the message.
-            failure = to_failure(error, bus.transport.max_payload // 4)
+            failure = to_failure(error, sender.transport.max_payload // 4)
             headers = foreign_headers(failure, error)
             body = to_json(failure) if json else failure.SerializeToString()
         elif message is not None:
@@ -80,10 +80,10 @@ class PlainClientReplies:
         if json:
             headers["Content-Type"] = JSON_CONTENT
         try:
-            bus.transport.send(reply, body, "", headers or None)
+            sender.transport.send(reply, body, "", headers or None)
         except PayloadTooLarge as too_large:
-            bus.counters.lost += 1
+            sender.counters.lost += 1
             if error is None:  # an error that is too large would only lead to the next one
                 self.answer(reply, None, too_large, json=json)
         except AgentBusError:
-            bus.counters.lost += 1
+            sender.counters.lost += 1

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+import asyncio
+from collections.abc import Callable, Mapping
 
-from ..errors import SchemaMismatch, Unauthorized
-from ..transports._interface import Denial
-from ._call_registry import WITHOUT_FRAMES
+from ..errors import AgentBusError, SchemaMismatch, Unauthorized
+from ..transports._interface import Denial, Headers
+from ._accepted_requests import PendingRequests
+from ._call_registry import WITHOUT_FRAMES, CallRegistry
+from ._decoder import FrameDecoder
+from ._heartbeat_monitor import HeartbeatMonitor
 from ._inbound_message import PART, Inbound, Listener, foreign_error, header
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
-
-if TYPE_CHECKING:
-    from ..transports._interface import Headers
-    from ._bus import Bus
 
 BROKER_ONLY = ".own.r"
 """The end of a request's reply subject in a realm of identities: six tokens, to which no role may send. The broker's
@@ -30,15 +29,32 @@ class ReplyInbox:
         heard_s: when a message for a listener of `hear` last came, by the event loop.
     """
 
-    __slots__ = ("_bus", "_heard", "_inbox", "_notices", "heard_s")
-
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
-        self._inbox = bus.inbox
+    def __init__(
+        self,
+        inbox: str,
+        *,
+        decoder: FrameDecoder,
+        calls: CallRegistry,
+        monitor: HeartbeatMonitor,
+        pending: PendingRequests,
+        plain_listeners: Mapping[int, Callable[[], None]],
+        refuse: Callable[[str, AgentBusError], None],
+        signed: bool,
+    ) -> None:
+        self._inbox = inbox
+        self._decoder = decoder
+        self._calls = calls
+        self._monitor = monitor
+        self._plain_listeners = plain_listeners
+        self._refuse = refuse
+        self._signed = signed
+        self._loop = asyncio.get_running_loop()
+        self.broker_only = False
+        self.on_answer: Callable[[str], None] | None = None
         self._notices: dict[str, Callable[[Frame], int | None]] = {
-            full_name(Signs): bus.lookout.heard,
-            full_name(Left): bus.pending.left,
-            full_name(Credit): bus.pending.credit,
+            full_name(Signs): monitor.heard,
+            full_name(Left): pending.left,
+            full_name(Credit): pending.credit,
         }
         self._heard: dict[str, Listener] = {}
         self.heard_s = float("-inf")
@@ -50,7 +66,6 @@ class ReplyInbox:
 
     def receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         """Handles a message to this node's inbox: answers, or a report about requests that have none."""
-        bus = self._bus
         # Step 1: a frame. Each answer in it names its request by the sequence number, so one frame can answer many
         # calls.
         if body[:1] == b"\x00":
@@ -59,9 +74,9 @@ class ReplyInbox:
                 return
             try:
                 # Agents send frames of answers to the inbox itself, so that is the subject that they have signed.
-                frame, opened = bus.reading.open(self._inbox, body, reply, "", False)
+                frame, opened = self._decoder.open(self._inbox, body, reply, "", False)
                 if not frame.answers and (listener := self._heard.get(frame.type)) is not None:
-                    inbound = Inbound(frame, subject, reply, bus.loop.time())
+                    inbound = Inbound(frame, subject, reply, self._loop.time())
                     inbound.opened = opened
                     inbound.weight = len(body)
                     self.heard_s = inbound.received_s
@@ -69,7 +84,7 @@ class ReplyInbox:
                 elif self._answers(frame, b"" if opened is None else opened.key):
                     self._refuse_strangers(subject, frame)
             except (SchemaMismatch, Unauthorized) as error:
-                bus.refuse(subject, error)
+                self._refuse(subject, error)
             return
 
         # Step 2: anything else names its requests only by the subject: the inbox, the first number and the count of
@@ -90,35 +105,33 @@ class ReplyInbox:
         # Step 4: the transport reports that the broker refused the request. This comes before step 5, because a guard
         # accepts no unsigned answers, and a `Denial` needs no signature.
         if isinstance(headers, Denial):
-            bus.calls.failed(int(first), int(count), foreign_error(headers) or Unauthorized("the broker refused it"))
+            self._calls.failed(int(first), int(count), foreign_error(headers) or Unauthorized("the broker refused it"))
             return
 
         # Step 5: an agent that does not use agentbus has answered.
         self._answered_plainly(subject, int(first), int(count), body, headers)
 
     def _refuse_strangers(self, subject: str, frame: Frame) -> None:
-        self._bus.refuse(subject, Unauthorized(f"{frame.source!r} answered a request to another agent"))
+        self._refuse(subject, Unauthorized(f"{frame.source!r} answered a request to another agent"))
 
     def _answers(self, frame: Frame, key: bytes) -> int:
         """Handles answers, or what nodes say of requests that are not answered yet. Returns how many came from agents
         that were not asked. Raises `SchemaMismatch`."""
-        bus = self._bus
         if not frame.answers:
             take = self._notices.get(frame.type)
             return (take(frame) if take is not None else 0) or 0
-        if bus.on_answer is not None:
+        if self.on_answer is not None:
             for source in set(frame.sources) or (frame.source,):
-                bus.on_answer(source)
+                self.on_answer(source)
         if frame.parts:
-            return bus.lookout.parts(frame)
-        if frame.type == LARGE_TYPE and bus.arrivals is not None:
-            return bus.arrivals.answered(frame)
-        return bus.calls.answered(frame, key)
+            return self._monitor.parts(frame)
+        if frame.type == LARGE_TYPE and self._decoder.large is not None:
+            return self._decoder.large.answered(frame)
+        return self._calls.answered(frame, key)
 
     def _answered_plainly(self, subject: str, first: int, count: int, body: bytes, headers: Headers | None) -> None:
         """Handles an answer without a frame. Only a call that was sent without a frame expects one."""
-        bus = self._bus
-        call = bus.calls.open_among(first, count)
+        call = self._calls.open_among(first, count)
         if call is None:
             return
         if call.plain:
@@ -129,30 +142,29 @@ class ReplyInbox:
                 call.answer("", "", body)
             else:
                 call.refused(error)
-        elif bus.guard is not None:
+        elif self._signed:
             # Anybody can have sent it. The call goes on, so that a forged answer can't replace the signed one.
             said = foreign_error(headers) or "plain bytes"
-            bus.refuse(subject, Unauthorized(f"an answer that is not signed: {said}"))
+            self._refuse(subject, Unauthorized(f"an answer that is not signed: {said}"))
             call.distrusted()
         else:
             # The receiver of the frame can't read frames, so none of its calls will get a better answer.
             error = foreign_error(headers, f" ({WITHOUT_FRAMES})")
             text = f"{call.what} was answered without a frame: {WITHOUT_FRAMES}"
-            bus.calls.failed(first, count, error or SchemaMismatch(text))
+            self._calls.failed(first, count, error or SchemaMismatch(text))
 
     def _nobody(self, subject: str, first: int, count: int) -> None:
         """Ends requests without responders, if the report comes from the broker."""
-        bus = self._bus
-        call = bus.calls.get(first)
+        call = self._calls.get(first)
         # In a realm of identities only the broker can send to subjects with `BROKER_ONLY`. A plain request can't have
         # such a reply subject, because the agent that answers could not send there either.
-        if bus.of_identities and not subject.endswith(BROKER_ONLY) and not (call is not None and call.plain):
-            bus.refuse(subject, Unauthorized("a report of no responders on a subject that clients may publish to"))
+        if self.broker_only and not subject.endswith(BROKER_ONLY) and not (call is not None and call.plain):
+            self._refuse(subject, Unauthorized("a report of no responders on a subject that clients may publish to"))
             return
-        if (listener := bus.foreign.listeners.get(first)) is not None:
+        if (listener := self._plain_listeners.get(first)) is not None:
             listener()
         else:
-            bus.calls.nobody(first, count)
+            self._calls.nobody(first, count)
 
 
 def _is_number(text: str) -> bool:

@@ -7,17 +7,25 @@ does not count, and tell where a cancellation goes.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable
+from contextvars import ContextVar
+from importlib import import_module
+from typing import Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from ..errors import AgentBusError, DeadlineExceeded, NoResponders, SchemaMismatch
+from ..errors import (
+    AgentBusError,
+    Busy,
+    DeadlineExceeded,
+    HandlerFailed,
+    NoResponders,
+    NotConnected,
+    SchemaMismatch,
+    StorageFailed,
+)
 from ._deadline_queue import Bucket, DeadlineQueue
-from ._notes import ON_WAIT, resume
 from ._serialization import FAILURE_TYPE, Signs, as_error
-
-if TYPE_CHECKING:
-    from ._port import Port
 
 R = TypeVar("R", bound=Message)
 
@@ -26,6 +34,24 @@ PROGRESS_S = 1.0
 _NONE: Bucket = {}
 """For calls that have no deadline."""
 WITHOUT_FRAMES = "ask an agent that does not use agentbus with plain=True"
+ON_WAIT: ContextVar[Callable[[RequestCall, str, bool], None] | None] = ContextVar("agentbus_on_wait", default=None)
+"""Receives the approvals that calls made in this context wait for. The arguments are the call, the approval's name or
+an empty string at the end of a wait, and whether the report came from a part of the answer instead of a note."""
+
+
+class ControlPort(Protocol):
+    """The part of a `Port` that sends control messages: heartbeats, cancellations, credit and pings."""
+
+    source: str
+
+    @property
+    def deadlines(self) -> DeadlineQueue: ...
+
+    def put(self, subject: str, message: Message, hops: int, cause: str) -> bool: ...
+
+    def notify(self, subject: str, message: Message, nobody: Callable[[], None]) -> None: ...
+
+    def ping(self, call: RequestCall) -> None: ...
 
 
 class Responder:
@@ -101,7 +127,7 @@ class RequestCall:
         what: str,
         timeout_s: float,
         of: str = "",
-        port: Port | None = None,
+        port: ControlPort | None = None,
         ends_s: float = 0.0,
     ) -> None:
         self.future = future
@@ -131,7 +157,7 @@ class RequestCall:
 
     def wait_until(self, when_s: float) -> None:
         """Expires at another time."""
-        deadlines = self.deadlines if self.port is None else self.port.bus.deadlines
+        deadlines = self.deadlines if self.port is None else self.port.deadlines
         if deadlines is not None:
             self.bucket.pop(self, None)
             self.bucket = deadlines.add(self, when_s)
@@ -248,6 +274,28 @@ class RequestCall:
         """There are no responders."""
         hint = "is the agent running, in this realm? `agentbus ps` shows who is there"
         self.fail(NoResponders(f"nobody answers {self.what}: {hint}"))
+
+
+def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:
+    """Continues a call from the journal, if `error` only means that the process serving a durable turn is lost.
+
+    Returns:
+        Whether the call goes on, so that the error must not end it.
+    """
+    if responder.resumed is not None:
+        return True
+    if responder.turn is None or call.future.done() or not _is_interruption(error):
+        return False
+    reading = import_module("agentbus.storage.turns._resumable_reply").read_on(call, responder, error)
+    task = responder.resumed = call.future.get_loop().create_task(reading, name=f"resume turn {responder.turn.id}")
+    call.future.add_done_callback(lambda _: task.cancel())
+    return True
+
+
+def _is_interruption(error: AgentBusError) -> bool:
+    if isinstance(error, HandlerFailed):
+        return error.error_type == "Cancelled"
+    return isinstance(error, DeadlineExceeded | Busy | NotConnected | StorageFailed)
 
 
 def parse_reply(kind: type[R], name: str, type_name: str, payload: bytes) -> R:

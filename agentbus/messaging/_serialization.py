@@ -6,8 +6,12 @@ protobuf message, or protobuf's JSON mapping of one.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar, cast
+import json
+from collections.abc import Mapping
+from typing import TypeVar, cast
 
+from google.protobuf import json_format
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from ..errors import FINER, TRAVELLING, AgentBusError, DefinitionError, HandlerFailed, SchemaMismatch, revive, said
@@ -35,11 +39,7 @@ from ._frames import (
     sender_of,
     traceparent,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from google.protobuf.descriptor import Descriptor
+from ._json_validation import check_names, parse_with_loose_times
 
 __all__ = [
     "AgentFailed",
@@ -159,12 +159,6 @@ def clip(text: str, limit: int = 2000) -> str:
 def parse_json(kind: type[M], body: bytes) -> M:
     """A message from protobuf's JSON mapping. Unknown fields are ignored unless they look misspelt (`json_names`).
     Raises `SchemaMismatch`."""
-    import json
-
-    from google.protobuf import json_format
-
-    from ._json_validation import check_names, parse_with_loose_times
-
     if body.lstrip()[:1] != b"{" and not full_name(kind).startswith("google.protobuf."):
         raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it begins without a brace")
     try:
@@ -177,8 +171,6 @@ def parse_json(kind: type[M], body: bytes) -> M:
 
 def to_json(message: Message) -> bytes:
     """The message in protobuf's JSON mapping, on one line. Raises `SchemaMismatch` for what JSON can't say."""
-    from google.protobuf import json_format
-
     try:
         message.SerializeToString()  # JSON would leave out a required field without a word
         return json_format.MessageToJson(message, indent=None).encode()

@@ -5,18 +5,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
-from .. import _late as late
+from structlog.typing import FilteringBoundLogger
+
 from .._subjects import matches
 from ..errors import AgentBusError
 from ..transports._interface import Inspecting, Restricted, StreamState, Transport
-from ._dead_letter_expiry import DeadLetterExpiry
-from ._durable_streams import DurableStreams
+from ..transports._stream_specs import StreamLimits
+from ._durable_streams import DurableStreams, dead_spec, log_spec
 
 LOOK_S = 10.0
 """Seconds between two checks."""
 NEARLY_FULL, CALM = 0.8, 0.7
 """Shares of a limit above which a warning is given, and below which the next one may be."""
+_DAY_S = 86400
 
 
 class _ConsumerProgress:
@@ -49,7 +52,7 @@ class StreamMonitor:
     """
 
     def __init__(
-        self, transport: Transport, streams: DurableStreams, log: late.FilteringBoundLogger, *, dead: bool = True
+        self, transport: Transport, streams: DurableStreams, log: FilteringBoundLogger, *, dead: bool = True
     ) -> None:
         self._wire = transport
         self._streams = streams
@@ -149,3 +152,43 @@ class StreamMonitor:
 
 def _heard(subject: str, filters: Sequence[str]) -> bool:
     return any(matches(pattern, subject) for pattern in filters)
+
+
+class DeadLetterExpiry:
+    """Checks the age limit of one realm's dead letters."""
+
+    def __init__(self, transport: Transport, realm: str, log: FilteringBoundLogger) -> None:
+        self._transport = transport
+        self._events = log_spec(realm, StreamLimits()).name
+        self._dead = dead_spec(realm, StreamLimits())
+        self._log = log
+        self._left_alone_s = 0.0
+
+    async def check(self, inspector: Inspecting, age_s: float) -> None:
+        """Remove the age limit `age_s` that the stream has now, or warn about it once."""
+        if age_s in (0, self._left_alone_s):
+            return
+        stream, days = self._dead.name, round(age_s / _DAY_S, 2)
+        if set_by_older_node(age_s, (await inspector.stream_state(self._events)).limits.max_age_s):
+            try:
+                await self._transport.ensure_stream(replace(self._dead, limits=StreamLimits(max_age_s=0.0)))
+            except AgentBusError as error:
+                if not self._transport.connected:
+                    raise  # The next check tries again.
+                self._log.debug("the age limit of dead letters could not be removed", error=str(error))
+            if not (await inspector.stream_state(stream)).limits.max_age_s:
+                self._log.warning("an older node's age limit for dead letters was removed", stream=stream, days=days)
+                return
+        self._left_alone_s = age_s
+        remedy = f"if this is not intended, run: {removal_command(stream)}"
+        self._log.warning("dead letters expire", stream=stream, days=days, remedy=remedy)
+
+
+def set_by_older_node(dead_age_s: float, log_age_s: float) -> bool:
+    """Whether an age limit of the dead letters is one that the first release sets."""
+    return dead_age_s > 0 and dead_age_s in (log_age_s, StreamLimits().max_age_s)
+
+
+def removal_command(stream: str) -> str:
+    """The command of the NATS command line that removes a stream's age limit."""
+    return f"nats stream edit {stream} --max-age 0"

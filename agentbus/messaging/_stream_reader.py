@@ -17,9 +17,9 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from ..errors import AgentBusError, DeadlineExceeded, SchemaMismatch
-from ._notes import resume
-from ._port import PATIENT, TIMED, Port
-from ._request_call import RequestCall, Responder
+from ._port import Port
+from ._port_requests import PATIENT, TIMED
+from ._request_call import RequestCall, Responder, resume
 from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error
 
 WINDOW = 64

@@ -17,7 +17,7 @@ from ..agents._host_protocols import AgentView
 from ..approvals import Question, Settle, asks_for
 from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
-from ..messaging._notes import send_note
+from ..messaging._port_replies import send_note
 from ..messaging._serialization import Signs, full_name, sender_of
 from ._behavior_worker import answer
 from ._mailbox import part

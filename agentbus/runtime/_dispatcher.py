@@ -19,7 +19,7 @@ from ..agents._behavior_specs import OnSpec, PolicySpec
 from ..agents._host_protocols import AgentView, NodeView
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
-from ..messaging._default_package import warn_of_default_package
+from ..messaging._port_base import warn_of_default_package
 from ..messaging._serialization import Pace, full_name, parse_json
 from ._behavior_worker import BehaviorWorker, answer
 from ._event_worker import EventWorker

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError
-from ..messaging._backpressure import PingCall
+from ..messaging._ping import PingCall
 from ..messaging._serialization import Pace
 
 if TYPE_CHECKING:

@@ -20,8 +20,7 @@ from ..agents._middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ..messaging._accepted_requests import BEAT_S, HandlerTask
 from ..messaging._large_send import MOST
-from ..messaging._port import serialize
-from ..messaging._serialization import LastPart, full_name
+from ..messaging._serialization import LastPart, full_name, serialize
 from ..messaging._stream_reader import cost
 from ._behavior_worker import SLICE_S, answer
 from ._generators import drive

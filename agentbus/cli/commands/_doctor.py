@@ -18,8 +18,8 @@ from typing import Any
 
 from agentbus import __version__
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
-from agentbus.messaging._dead_letter_expiry import removal_command, set_by_older_node
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
+from agentbus.messaging._stream_monitor import removal_command, set_by_older_node
 from agentbus.observability import _log_setup as logs
 from agentbus.observability._terminal import shell_command
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec

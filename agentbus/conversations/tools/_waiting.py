@@ -4,7 +4,7 @@ The question may be far from the user: a tool asks a specialist agent, whose own
 on that way must stop its clock, and each turn must yield ``Part(waits_for=...)``.
 
 Within one task and its children, turns and clocks register as listeners in a context variable. Between agents, the
-report travels as a note about the request (`agentbus.messaging._notes`), or in the field ``waits_for`` of a part.
+report travels as a note about the request (`agentbus.messaging._request_call`), or in the field ``waits_for`` of a part.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from contextvars import ContextVar
 from typing import TypeAlias
 
 from ...agents._context import Context
-from ...messaging._notes import ON_WAIT, send_note
-from ...messaging._request_call import RequestCall
+from ...messaging._port_replies import send_note
+from ...messaging._request_call import ON_WAIT, RequestCall
 from ...messaging._serialization import Signs, clip
 
 Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]

@@ -16,7 +16,7 @@ from ...agents._context import Context
 from ...agents._decorators import rpc
 from ...agents._registration import Answer, Rpc, add
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
-from ...messaging._notes import send_note
+from ...messaging._port_replies import send_note
 from ...messaging._serialization import Signs, full_name
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
 from ._journal_reader import BEGUN_S, Parts

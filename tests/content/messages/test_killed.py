@@ -15,7 +15,7 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus.content.transfer import _downloader as fetcher
 from agentbus.errors import ContentNotFound, DeadlineExceeded
 from agentbus.messaging import _call_registry as calls
-from agentbus.messaging import _port as port
+from agentbus.messaging import _port_requests as port
 from tests.nats_server import NatsServer
 from tests.waiting import until
 

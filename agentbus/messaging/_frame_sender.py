@@ -1,0 +1,284 @@
+"""The outgoing half of the bus: numbers, encodes, signs and sends the frames of all ports of a node.
+
+The first message of a loop iteration is sent at once, which keeps the latency low. Further messages wait in their
+batches until the iteration ends, which keeps the throughput high.
+
+Messages from one port to one subject arrive in the order in which they were sent. A frame gets its sequence numbers
+when it is complete. A number identifies a message together with the sender and the epoch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from threading import get_ident
+
+from ..errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
+from ..transports._interface import FrameGuard, Transport
+from ._batching import MessageBatch, joined
+from ._buffered_replies import BufferedReplies
+from ._call_registry import CallRegistry, RequestCall
+from ._cause_history import CauseHistory
+from ._deadline_queue import DeadlineQueue
+from ._frames import encode_one
+from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
+
+
+@dataclass(slots=True)
+class BusCounters:
+    """The counts of a bus since it began.
+
+    Attributes:
+        frames_sent, frames_received: frames, foreign messages included.
+        messages_sent: messages in frames sent.
+        malformed: inbound bytes that were no frame of a known version, or that the guard refused.
+        lost: messages that could not be sent after the call of their sender had returned, and large ones that came and
+            could not be had whole.
+        unheard: messages that were sent to an agent that is not there.
+    """
+
+    frames_sent: int = 0
+    frames_received: int = 0
+    messages_sent: int = 0
+    malformed: int = 0
+    lost: int = 0
+    unheard: int = 0
+
+
+class FrameSender:
+    """Turns batches into frames, and passes them to the transport.
+
+    Args:
+        transport: The connection to the broker.
+        inbox: The subject on which this node receives replies.
+        epoch: Identifies this run of the node; see `Frame`.
+        clock_us: Returns the microseconds since 1970.
+        guard: Signs frames, if the node has an identity.
+        on_malformed: Called with the subject and the error when the guard refuses to sign a frame.
+
+    Attributes:
+        loop, thread: Where the node runs.
+        calls: The requests that wait for a reply.
+        causes: The messages that were sent recently, and their causes.
+        gathering: The batches that wait for the end of this loop iteration, by sender and subject.
+        reply_end: The suffix of a request's reply subject.
+    """
+
+    def __init__(
+        self,
+        transport: Transport,
+        *,
+        inbox: str,
+        epoch: int,
+        clock_us: Callable[[], int],
+        guard: FrameGuard | None,
+        on_malformed: Callable[[str, AgentBusError], None],
+    ) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.thread = get_ident()
+        self.transport = transport
+        self.inbox = inbox
+        self.epoch = epoch
+        self.clock_us = clock_us
+        self.guard = guard
+        self.deadlines = DeadlineQueue(self.loop)
+        self.calls = CallRegistry(self.deadlines)
+        self.counters = BusCounters()
+        self.causes = CauseHistory()
+        self.gathering: dict[tuple[str, str], MessageBatch] = {}
+        self.reply_end = ""
+        self._on_malformed = on_malformed
+        self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
+        self._sequence = 1
+        self._turn_open = False
+        self._late = BufferedReplies(
+            self.deadlines,
+            connected=lambda: self.transport.connected,
+            age_us=lambda frame: self.clock_us() - frame.time_us,
+            resend=self._resend,
+            lost=self._count_lost,
+        )
+
+    def take_numbers(self, count: int) -> int:
+        """The first of `count` fresh sequence numbers."""
+        first = self._sequence
+        self._sequence = first + count
+        return first
+
+    def hold(self) -> None:
+        """Sends all further messages of this turn of the event loop at its end, with one write."""
+        if not self._turn_open:
+            self._turn_open = True
+            self.loop.call_soon(self.end_turn)
+
+    def gathered(self, lane: MessageBatch) -> None:
+        """The lane has got its first message: it goes at once when the turn has sent nothing yet, else at its end."""
+        if self._turn_open:
+            self.yield_to(lane)
+            self.gathering[lane.source, lane.subject] = lane
+            return
+        self._turn_open = True
+        self.loop.call_soon(self.end_turn)
+        self.emit(lane)
+
+    def yield_to(self, lane: MessageBatch) -> None:
+        """Sends the messages of another lane of the same sender to the same subject first, which keeps their order."""
+        earlier = self.gathering.pop((lane.source, lane.subject), None)
+        if earlier is not None and earlier is not lane and earlier.payloads:
+            self.emit(earlier)
+
+    def end_turn(self) -> None:
+        """Completes and sends the frames of all lanes."""
+        self._turn_open = False
+        if self.gathering:
+            dirty, self.gathering = self.gathering, {}
+            lanes = joined(dirty.values())
+            if len(lanes) > 1:
+                self.transport.hold()
+            for lane in lanes:
+                self.emit(lane)
+
+    def emit(self, lane: MessageBatch, nobody: Callable[[], None] | None = None) -> None:
+        """Completes a lane's frame and sends it. If that fails, its calls fail, and other messages are counted.
+
+        Args:
+            nobody: called if the broker says that nobody has got the frame.
+        """
+        frame, calls = lane.take(self.epoch, self.take_numbers(len(lane.payloads)), self.clock_us())
+        self._send(lane.subject, frame, calls, nobody)
+
+    def begins_turn(self) -> bool:
+        """Whether this turn of the event loop has sent nothing yet. The next message goes at once then, by itself."""
+        if self._turn_open:
+            return False
+        self._turn_open = True
+        self.loop.call_soon(self.end_turn)
+        return True
+
+    def send_one(
+        self, lane: MessageBatch, payload: bytes, deadline_ms: int, call: RequestCall | None, answer: int = 0
+    ) -> None:
+        """Sends a request or an answer without a cause in a frame of its own; otherwise like `emit`.
+
+        Args:
+            deadline_ms, call: of a request.
+            answer: of an answer, the number of the request.
+        """
+        if self.gathering:
+            self.yield_to(lane)
+        number, subject = self._sequence, lane.subject
+        self._sequence = number + 1
+        head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
+        calls = () if call is None else (call,)
+        if self._sealed_takers or (calls and lane.asking is None):
+            deadlines, answers = [deadline_ms] if calls else [], [answer] if answer else []
+            self._send(subject, Frame(*head, [payload], deadlines, [], answers, asking=lane.asking), calls)
+            return
+        reply = ""
+        if call is not None:
+            self.calls.add(number, call)
+            reply = f"{self.inbox}_{number}_1{self.reply_end}"
+        try:
+            body = encode_one(head, payload, deadline_ms, answer, lane.asking)
+            self.transport.send(subject, self._signed(body, subject, reply, lane.source), reply)
+        except (AgentBusError, ValueError, TypeError) as error:
+            self._unsent(subject, error, calls, Frame(*head, [payload], answers=[answer] if answer else ()))
+            return
+        self.counters.frames_sent += 1
+        self.counters.messages_sent += 1
+        self.causes.sent_one(subject, head, answer)
+
+    def _send(
+        self,
+        subject: str,
+        frame: Frame,
+        calls: Sequence[RequestCall],
+        nobody: Callable[[], None] | None = None,
+        *,
+        known: bool = False,
+    ) -> None:
+        count, first = len(frame.payloads), frame.sequence
+        reply = ""
+        if calls or nobody is not None:
+            # The broker's reports come to the reply subject, and have no other way to name the requests.
+            reply = f"{self.inbox}_{first}_{count}{self.reply_end}"
+            if nobody is not None:
+                self.calls.unheard.watch(first, nobody)
+            for number, call in enumerate(calls, first):
+                if call.future.done():  # it was left before it was sent
+                    call.sequence = number
+                    self.calls.leave(call)
+                else:
+                    self.calls.add(number, call)
+        try:
+            self.transport.send(subject, self.seal(subject, frame, reply), reply)
+        except (AgentBusError, ValueError, TypeError) as raised:
+            self._unsent(subject, raised, calls, frame)
+            return
+        counters = self.counters
+        counters.frames_sent += 1
+        counters.messages_sent += count
+        if (calls or frame.answers or self._sealed_takers) and not known:
+            self.causes.sent(subject, frame)
+
+    def _resend(self, subject: str, frame: Frame, nobody: Callable[[], None], known: bool) -> None:
+        """Send a buffered frame of replies under new numbers. `known` means that the cause history has the frame."""
+        frame.sequence = self.take_numbers(len(frame.payloads))
+        self._send(subject, frame, (), nobody, known=known)
+
+    def _count_lost(self, frame: Frame) -> None:
+        self.counters.lost += len(frame.payloads)
+
+    def _unsent(self, subject: str, raised: Exception, calls: Sequence[RequestCall], frame: Frame) -> None:
+        """A frame could not be sent: its calls fail, whole answers wait for the next link, the others are counted."""
+        if frame.answers and not frame.parts and isinstance(raised, NotConnected):
+            self._late.keep(subject, frame)
+            return
+        error = raised if isinstance(raised, AgentBusError) else SchemaMismatch(f"it can't be sent: {raised}")
+        self.counters.lost += len(frame.payloads) - len(calls)
+        if isinstance(error, Unauthorized):
+            self._on_malformed(subject, error)
+        for call in calls:
+            call.fail(error)
+
+    def seal(self, subject: str, frame: Frame, reply: str = "", *, durable: bool = False) -> bytes:
+        """The frame's bytes as they travel. Raises `Unauthorized` when the guard refuses its sender."""
+        for take in self._sealed_takers:
+            take(subject, frame)
+        return self._signed(encode_frame(frame), subject, reply, frame.source, durable=durable)
+
+    def seal_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
+        """The same of a durable event, alone in its frame. `lane`, which must be empty, says whose it is."""
+        if cause or self._sealed_takers:
+            lane.put(payload, cause)
+            frame, _ = lane.take(self.epoch, number, self.clock_us())
+            body = self.seal(lane.subject, frame, durable=True)
+            self.causes.sent(lane.subject, frame)
+            return body
+        head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
+        body = self._signed(encode_one(head, payload, 0, 0, None), lane.subject, "", lane.source, durable=True)
+        self.causes.sent_event(lane.subject, head)
+        return body
+
+    def _signed(self, body: bytes, subject: str, reply: str, source: str, *, durable: bool = False) -> bytes:
+        if self.guard is None:
+            return PLAIN + body
+        return SEALED + self.guard.seal(
+            body, subject=subject, reply=reply, source=source, epoch=self.epoch, durable=durable
+        )
+
+    @property
+    def observed(self) -> bool:
+        """Whether somebody wants to see each frame that is sent."""
+        return bool(self._sealed_takers)
+
+    def hand_sealed_to(self, take: Callable[[str, Frame], None]) -> Callable[[], None]:
+        """Calls `take` with each complete frame and its subject, just before it is sent. The returned function ends
+        that. `take` must neither wait, nor raise, nor change the frame."""
+        self._sealed_takers += (take,)
+
+        def end() -> None:
+            self._sealed_takers = tuple(taker for taker in self._sealed_takers if taker is not take)
+
+        return end

@@ -1,0 +1,166 @@
+"""The part of a port that publishes durable events, which the realm's log stream stores."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from threading import get_ident
+
+from google.protobuf.message import Message
+
+from .._subjects import check_topic
+from ..errors import (
+    StorageFailed,
+)
+from ..transports._interface import Gathering, Stored, Together, Unplaced
+from ._batching import MessageBatch
+from ._frame_sender import FrameSender
+from ._frames import SingleFrames
+from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
+from ._serialization import (
+    Cause,
+    full_name,
+    serialize,
+)
+
+
+class DurableEventPort(PortBase):
+    """Publishes durable events.
+
+    Attributes:
+        writers: The writers for recently published events, by type and topic.
+    """
+
+    __slots__ = ()
+
+    writers: dict[tuple[type[Message], str], DurableEventWriter]
+    _durables: dict[LaneKey, MessageBatch]
+    _ensure_streams: Callable[[], Awaitable[None]]
+    _streams_there: bool
+
+    def durable_lane(self, message: Message, topic: str, hops: int) -> MessageBatch:
+        """What `store_in` takes for durable events of that type and topic; kept. Raises `SubjectError`."""
+        try:
+            lane = self._durables.get((message.__class__, topic, hops))
+        except TypeError:  # a topic without a hash, such as a list, is allowed if it is empty
+            return self.durable_lane(message, check_topic(topic) or "", hops)
+        if lane is None:
+            name = full_name(message)
+            lane = self.lane(self.bus.subjects.durable(name, topic), name, hops)
+            self._durables = with_room(self._durables)
+            self._durables[message.__class__, topic, hops] = lane
+        return lane
+
+    def keep_writer(self, message: Message, topic: str) -> None:
+        """Keeps a writer for further events of that type and topic. One was stored, so their stream is known."""
+        lane, transport, together = self.durable_lane(message, topic, 0), self.bus.transport, None
+        if self.bus.guard is None and isinstance(transport, Gathering):
+            together = transport.together(lane.subject)
+        self.writers = with_room(self.writers)
+        self.writers[type(message), topic or ""] = DurableEventWriter(self.bus, lane, type(message), together)
+
+    async def store(self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float) -> Stored:
+        """Publishes a durable event to a subject; see `store_in`."""
+        return await self.store_in(self.lane(subject, full_name(message), hops), message, cause, timeout_s)
+
+    async def store_in(self, lane: MessageBatch, message: Message, cause: Cause | str, timeout_s: float) -> Stored:
+        """Publishes a durable event, alone in its frame; returns when the stream has it. `lane`: says whose it is.
+
+        Raises:
+            StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
+        """
+        bus, subject = self.bus, lane.subject
+        payload = serialize(message)
+        self._check(lane, payload, cause, live=False)
+        if not self._streams_there:
+            timeout_s = await self._make_streams(subject, timeout_s)
+        number = bus.take_numbers(1)
+        body = bus.seal_event(lane, payload, cause, number)
+        identity = f"{self.source}:{bus.epoch}:{number}"  # its `MessageId`
+        # Only an acknowledgement of its own, which headers get, tells that another message has a signed one's id.
+        stored = await bus.transport.store(
+            subject, body, message_id=identity, headers=None if bus.guard is None else {}, timeout_s=timeout_s
+        )
+        if stored.duplicate and bus.guard is not None:
+            await self._check_stored(subject, body, stored)
+        return stored
+
+    async def _make_streams(self, subject: str, timeout_s: float) -> float:
+        """Makes the realm's streams unless they are there. Returns how much of the time is left."""
+        until_s = self.bus.loop.time() + timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._ensure_streams()
+        except TimeoutError:
+            text = f"{subject}: the realm's streams did not answer within {timeout_s:g} s"
+            raise StorageFailed(f"{text}: is jetstream enabled on the server, and are most servers up?") from None
+        self._streams_there = True
+        return max(0.0, until_s - self.bus.loop.time())
+
+    async def store_large(
+        self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float
+    ) -> Stored:
+        """Publishes a durable event that is larger than the broker takes; otherwise like `store`. Returns when the
+        realm's streams have all of it.
+
+        Raises:
+            PayloadTooLarge: it is more than a message may have. StorageFull: there is no room for it.
+            And what `store` raises.
+        """
+        if self.bus.departures is None:
+            return await self.store(subject, message, hops, cause, timeout_s)  # which raises
+        await self._ensure_streams()
+        warn_of_default_package(self.bus.transport, full_name(message))
+        large = await self.bus.departures.keep(full_name(message), serialize(message), timeout_s)
+        return await self.store(subject, large, hops, cause, timeout_s)
+
+    async def _check_stored(self, subject: str, body: bytes, stored: Stored) -> None:
+        """Raises `StorageFailed` if a stored message that has our id is not ours."""
+        kept = await self.bus.transport.after(stored.stream, subject, stored.sequence - 1)
+        if kept is None or (kept.sequence, kept.body) != (stored.sequence, body):
+            raise StorageFailed(f"{subject}: another message is stored under this one's id: publish it again")
+
+
+class DurableEventWriter:
+    """The unsigned events of one type, topic and sender that nothing has caused.
+
+    Args:
+        sender: the node's.
+        lane: says whose they are.
+        kind: their type.
+        together: stores them; None: each is stored by itself.
+    """
+
+    __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_together")
+
+    def __init__(self, sender: FrameSender, lane: MessageBatch, kind: type[Message], together: Together | None) -> None:
+        self._sender = sender
+        self._lane = lane
+        self._encode = kind.SerializeToString
+        self._together = together
+        self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
+        self._head = (lane.type_name, lane.source, sender.epoch, 0)
+        self._identity = f"{lane.source}:{sender.epoch}:"
+
+    def add(self, message: Message) -> asyncio.Future[Stored | Unplaced] | None:
+        """Stores an event with the others of this turn; None, and nothing done: store it by itself."""
+        sender, together, lane = self._sender, self._together, self._lane
+        if together is None or not together.crowded or sender.observed:
+            return None
+        if get_ident() != sender.thread or not sender.loop.is_running():
+            return None
+        payload = self._encode(message)
+        if len(payload) > lane.limit:
+            return None
+        number, now_us = sender.take_numbers(1), sender.clock_us()
+        sender.causes.sent_event(lane.subject, (*self._head, number, now_us))
+        return together.add(lane.subject, self._frames.encode(payload, number, now_us), f"{self._identity}{number}")
+
+    async def again(self, event: Unplaced, timeout_s: float) -> Stored:
+        """Stores an event whose place is not known by itself, under its id. `timeout_s` counts from its first sending.
+        Raises as `Port.store_in`."""
+        sender = self._sender
+        left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
+        stored = await sender.transport.store(event.subject, event.body, message_id=event.message_id, timeout_s=left_s)
+        return replace(stored, duplicate=False) if event.stored else stored

@@ -1,0 +1,331 @@
+"""The part of a port that sends requests and waits for their replies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from math import inf
+from typing import Any, Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from ..errors import (
+    AgentBusError,
+    DeadlineExceeded,
+    HandlerFailed,
+    PayloadTooLarge,
+    Refused,
+    TooFewReplies,
+)
+from ._batching import MessageBatch
+from ._call_registry import LOOK_S, GatherCall, Replies, RequestCall, parse_reply
+from ._gather_call import NamedCall
+from ._inbound_message import ANSWER
+from ._large_send import SLOWEST, LargeMessageSender, check_size
+from ._port_base import PortBase, warn_of_default_package, with_room
+from ._serialization import (
+    MAX_DEADLINE_MS,
+    Cause,
+    MessageId,
+    Pace,
+    RequestOptions,
+    full_name,
+    serialize,
+)
+
+R = TypeVar("R", bound=Message)
+
+QUEUE_S = 300.0
+"""The longest time that a request without a deadline of its own may wait in its receiver's queue, seconds."""
+TIMED = RequestOptions()
+"""A request whose deadline counts from its sending."""
+PATIENT = RequestOptions(queue_ms=int(QUEUE_S * 1000))
+"""A request whose time in a queue does not count."""
+_CALLS = "*"
+"""All that bid, in place of an agent's name."""
+
+
+class RequestRoute(Generic[R]):
+    """The route of a port's requests of one type to one receiver: made once, used for each.
+
+    Attributes:
+        lane: collects them.
+        alone: whether each travels in its own frame.
+        reply, reply_name: the type of the answers.
+        what: the text for errors.
+        to: the agent that is asked; empty for any.
+    """
+
+    __slots__ = ("alone", "lane", "reply", "reply_name", "to", "what")
+
+    def __init__(
+        self, lane: MessageBatch, alone: bool, reply: type[R], reply_name: str, what: str, to: str = ""
+    ) -> None:
+        self.lane = lane
+        self.alone = alone
+        self.reply = reply
+        self.reply_name = reply_name
+        self.what = what
+        self.to = to
+
+
+class RequestPort(PortBase):
+    """Sends requests.
+
+    Attributes:
+        routes: The routes of recent requests, by request type, reply type, receiver, hops and options.
+    """
+
+    __slots__ = ()
+
+    routes: dict[tuple[type[Message], type[Message], str | None, int, RequestOptions], RequestRoute[Message]]
+
+    def route(
+        self,
+        subject: str,
+        message: Message,
+        reply: type[R],
+        hops: int,
+        *,
+        alone: bool,
+        to: str = "",
+        asking: RequestOptions | None = TIMED,
+    ) -> RequestRoute[R]:
+        """The route of requests of a type.
+
+        Args:
+            alone: whether each travels in its own frame, as queue groups need it.
+            to: the agent whose answers count; empty for any.
+            asking: what this node understands beside one whole answer; None: nothing.
+        """
+        name = full_name(message)
+        lane = self.lane(f"{subject}?{asking}", name, hops, subject, asking=asking)
+        warn_of_default_package(self.bus.transport, full_name(reply))
+        return RequestRoute(lane, alone, reply, full_name(reply), f"{name} to {subject!r}", to)
+
+    def route_to(
+        self, message: Message, reply: type[Message], to: str | None, hops: int, asking: RequestOptions = TIMED
+    ) -> RequestRoute[Message]:
+        """Where requests to an agent go, or for None to any that answers them; kept."""
+        route = self.routes.get((message.__class__, reply, to, hops, asking))
+        if route is None:
+            subjects, name = self.bus.subjects, full_name(message)
+            where = subjects.any(name) if to is None else subjects.agent(to, name)
+            route = self.route(where, message, reply, hops, alone=to is None, to=to or "", asking=asking)
+            self._keep_route(message, to, asking, route)
+        return route
+
+    def route_of_calls(self, job: Message, call: Message, reply: type[Message], hops: int) -> RequestRoute[Message]:
+        """Where calls for proposals for a type of job go; kept."""
+        route = self.routes.get((job.__class__, reply, _CALLS, hops, TIMED))
+        if route is None:
+            warn_of_default_package(self.bus.transport, full_name(job))
+            subject = self.bus.subjects.call(full_name(job))
+            route = self.route(subject, call, reply, hops, alone=False, asking=None)  # a bid is made at once
+            self._keep_route(job, _CALLS, TIMED, route)
+        return route
+
+    def _keep_route(
+        self, message: Message, to: str | None, asking: RequestOptions, route: RequestRoute[Message]
+    ) -> None:
+        self.routes = with_room(self.routes)
+        self.routes[message.__class__, route.reply, to, route.lane.hops, asking] = route
+
+    async def request(
+        self, route: RequestRoute[R], message: Message, timeout_s: float, cause: Cause | str, *, queue_s: float = 0.0
+    ) -> R:
+        """Asks one agent and returns its answer. If the caller is cancelled, the agent's handler is, too.
+
+        Args:
+            queue_s: for a route that is `PATIENT`: how long the request may wait in a queue beside `timeout_s`.
+
+        Raises:
+            NoResponders, DeadlineExceeded, Busy, Refused, HandlerFailed, SchemaMismatch, PayloadTooLarge,
+            NotConnected, HopLimitExceeded, Closed.
+        """
+        bus = self.bus
+        if timeout_s <= 0:
+            raise DeadlineExceeded(f"{route.what}: the caller's deadline has passed")
+        loop = bus.loop
+        until_s = loop.time() + timeout_s
+        call = RequestCall(
+            loop.create_future(), route.what, timeout_s, route.to, self, until_s + queue_s if queue_s else 0.0
+        )
+        if timeout_s > 2 * LOOK_S:
+            call.due_s = until_s  # noted at the next look
+        else:
+            call.bucket = bus.deadlines.add(call, until_s)
+        try:
+            self.ask(route, message, call, timeout_s, cause)
+            type_name, payload = await call.future
+        except asyncio.CancelledError:
+            bus.lookout.leave(call)
+            raise
+        except (DeadlineExceeded, HandlerFailed, Refused) as error:  # others are shared by calls, or say all
+            if isinstance(error, DeadlineExceeded):
+                bus.lookout.leave(call)
+            if call.sequence >= 0:
+                asked = MessageId(self.source, bus.epoch, call.sequence)
+                error.add_note(f"to see why: {bus.subjects.command(f'why {asked}')}")
+            raise
+        finally:
+            call.bucket.pop(call, None)
+            bus.calls.pop(call.sequence, None)
+            if call.responders is not None:
+                bus.lookout.forget(call)
+        return parse_reply(route.reply, route.reply_name, type_name, payload)
+
+    async def request_plain(self, subject: str, message: Message, reply: type[R], timeout_s: float) -> R:
+        """Like `request`, in plain protobuf, to an agent that knows nothing of frames."""
+        bus = self.bus
+        call = RequestCall(bus.loop.create_future(), f"{full_name(message)} to {subject!r}", timeout_s)
+        call.plain = True
+        bucket = bus.deadlines.add(call, bus.loop.time() + timeout_s)
+        try:
+            sequence = bus.take_numbers(1)
+            bus.calls.add(sequence, call)
+            bus.transport.send(subject, serialize(message), f"{bus.inbox}_{sequence}_1", {ANSWER: "whole"})
+            type_name, payload = await call.future
+        finally:
+            bucket.pop(call, None)
+            bus.calls.remove(call)
+        return parse_reply(reply, full_name(reply), type_name, payload)
+
+    async def gather(
+        self,
+        routes: Sequence[RequestRoute[R]] | RequestRoute[R],
+        message: Message,
+        timeout_s: float,
+        cause: Cause | str,
+        *,
+        at_least: int,
+        at_most: int | None,
+        queue_s: float = 0.0,
+    ) -> Replies[R]:
+        """Asks all agents, and returns the answers in the order of their arrival. If the caller is cancelled, the
+        agents' handlers are, too.
+
+        Args:
+            routes: one to all agents, or one to each named agent.
+            queue_s: as for `request`.
+
+        Raises:
+            TooFewReplies: fewer than `at_least`; the answers that came are in the error.
+            NotConnected, PayloadTooLarge, HopLimitExceeded, Closed.
+        """
+        bus = self.bus
+        named: Sequence[RequestRoute[R]] = () if isinstance(routes, RequestRoute) else routes
+        route = routes if isinstance(routes, RequestRoute) else routes[0]
+        call = GatherCall(
+            bus.loop.create_future(),
+            route.what,
+            timeout_s,
+            lambda kind, body: parse_reply(route.reply, route.reply_name, kind, body),
+            at_most,
+            [each.to for each in named],
+        )
+        until_s = bus.loop.time() + timeout_s
+        call.begin(bus.deadlines, until_s)
+        calls = [NamedCall(call, each.what, each.to) for each in named] or [call]
+        call.calls = calls
+        for each in (call, *calls):
+            each.port = self
+            each.ends_s = until_s + queue_s if queue_s else 0.0
+        try:
+            if at_most != 0 and timeout_s > 0:
+                for each, way in zip(calls, named or (route,), strict=True):
+                    self.ask(way, message, each, timeout_s, cause)
+                await call.future
+            if call.gave_up:  # else the others may finish
+                for each in calls:
+                    bus.lookout.leave(each)
+        except BaseException:
+            for each in calls:
+                bus.lookout.leave(each)
+            raise
+        finally:
+            call.end()
+            for each in calls:
+                bus.calls.remove(each)
+        if len(call.replies) < at_least:
+            failed = f"; {len(call.replies.failures)} failed" if call.replies.failures else ""
+            raise TooFewReplies(
+                f"{route.what}: {len(call.replies)} of at least {at_least} answered within {timeout_s:g} s{failed}",
+                replies=call.replies,
+                failures=call.replies.failures,
+            )
+        return call.replies
+
+    def ask(
+        self, route: RequestRoute[R], message: Message, call: RequestCall, timeout_s: float, cause: Cause | str
+    ) -> None:
+        """Sends a request, without a deadline if `timeout_s` is infinite. The call gets its answers until it is removed
+        from the calls of the bus.
+
+        Raises:
+            NotConnected, PayloadTooLarge, HopLimitExceeded, SchemaMismatch.
+        """
+        lane = route.lane
+        payload = serialize(message)
+        limit_ms = min(MAX_DEADLINE_MS, int(timeout_s * 1000) or 1) if timeout_s < inf else 0
+        if timeout_s > 2 * LOOK_S and not self.bus.calls.looks:
+            self.bus.calls.look_soon()
+        try:
+            if not cause:
+                if lane.payloads and lane.add_request(payload, limit_ms, call):
+                    return
+                if route.alone or (not lane.payloads and self.bus.begins_turn()):
+                    self._check(lane, payload)
+                    self.bus.send_one(lane, payload, limit_ms, call)
+                    return
+            if not lane.payloads:
+                self._check(lane, payload, cause)
+            elif not lane.fits(payload, cause):
+                self._check(lane, payload, cause)
+                self.bus.emit(lane)
+        except PayloadTooLarge:
+            if self.bus.departures is None:
+                raise
+            check_size(lane.type_name, len(payload))
+            call.note(self.bus.deadlines)  # the registry cannot do that, because the call is not open until it is sent
+            call.allow(len(payload) / SLOWEST)  # time to store the payload; the transfer gets as much again
+            sending = self._ask_large(self.bus.departures, route, payload, call, timeout_s, cause)
+            self.bus.departures.start(sending, f"{self.source}: ask {route.what}")
+            return
+        first = lane.ask(payload, cause, limit_ms, call)
+        if route.alone:
+            self.bus.yield_to(lane)
+            self.bus.emit(lane)
+        elif first:
+            self.bus.gathered(lane)
+
+    async def _ask_large(
+        self,
+        sender: LargeMessageSender,
+        route: RequestRoute[Any],
+        payload: bytes,
+        call: RequestCall,
+        timeout_s: float,
+        cause: Cause | str,
+    ) -> None:
+        """Store a large request, and send a reference in its place. An error ends the call."""
+        lane, began_s = route.lane, self.bus.loop.time()
+        try:
+            large = await sender.pack(lane.type_name, payload, lane.subject)
+            if call.future.done():  # nobody waits any more
+                return
+            if lane.asking is None or not lane.asking.queue_ms:
+                timeout_s = max(0.001, timeout_s - (self.bus.loop.time() - began_s))
+            way = self.route(lane.subject, large, route.reply, lane.hops, alone=True, to=route.to, asking=lane.asking)
+            call.allow(len(payload) / SLOWEST)
+            self.ask(way, large, call, timeout_s, cause)
+        except AgentBusError as error:
+            call.fail(error)
+
+    def ping(self, call: RequestCall) -> None:
+        """Ask the node of the agent `call.of` for an empty reply. An error ends the call and is not raised."""
+        call.begin(self.bus.deadlines, self.bus.loop.time() + call.timeout_s)
+        try:
+            self.ask(self.route_to(Pace(), Pace, call.of, 0), Pace(), call, call.timeout_s, "")
+        except AgentBusError as error:
+            call.fail(error)
