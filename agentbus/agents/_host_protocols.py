@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from .._subjects import Subjects
     from ..approvals import ApprovalDesk
-    from ..content._lazy_service import Door
+    from ..content._lazy_service import LazyContentService
     from ..content._service import Content
     from ..errors import AgentStopped
     from ..messaging._durable_streams import DurableStreams
@@ -173,7 +173,7 @@ class NodeView(Protocol):
     stream_watch: StreamMonitor
     middleware: tuple[Middleware, ...]
     reporting: FailureReporter
-    content_door: Door
+    content_door: LazyContentService
 
     @property
     def drain_s(self) -> float: ...

@@ -21,7 +21,7 @@ from math import inf
 from .. import _late as late
 from ..errors import ConfigurationError
 from ._config import AggregationConfig
-from ._mass_accounting import Ledger, Link
+from ._mass_accounting import MassAccounts, PeerAccount
 from ._model import (
     BIN,
     COUNT,
@@ -66,7 +66,7 @@ class Aggregation:
         self.life = life
         self.config = config
         self._rng = rng
-        self._ledger = Ledger()
+        self._ledger = MassAccounts()
         self._peers: dict[str, int] = {}
         self._order: list[str] = []
         self._parts: dict[str, tuple[str, Mass, tuple[float, float]]] = {}
@@ -248,7 +248,7 @@ class Aggregation:
                 self._even_out(link, packet.held)
         return [self._reply(packet.source, packet.ask)]
 
-    def _even_out(self, link: Link, other: Mapping[Key, float]) -> None:
+    def _even_out(self, link: PeerAccount, other: Mapping[Key, float]) -> None:
         """Gives half of what this node holds more than the other."""
         held = self._ledger.held
         keys = list(held)

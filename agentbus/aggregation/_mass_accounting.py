@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from ._model import Key, Mass
 
 
-class Link:
+class PeerAccount:
     """One other node.
 
     Attributes:
@@ -37,7 +37,7 @@ class Link:
         self.asked: tuple[int, int] = (0, 0)
 
 
-class Ledger:
+class MassAccounts:
     """The accounts of one node.
 
     Attributes:
@@ -51,7 +51,7 @@ class Ledger:
     def __init__(self) -> None:
         self.own: Mass = {}
         self.held: Mass = {}
-        self.links: dict[str, Link] = {}
+        self.links: dict[str, PeerAccount] = {}
 
     def contribute(self, part: Mapping[Key, float], instead: Mapping[Key, float]) -> None:
         """Adds `part` to the own contribution, in place of the former part."""
@@ -62,19 +62,19 @@ class Ledger:
             if key not in part:
                 del self.own[key]
 
-    def link(self, name: str) -> Link:
+    def link(self, name: str) -> PeerAccount:
         """The link to another node."""
         link = self.links.get(name)
         if link is None:
-            link = self.links[name] = Link()
+            link = self.links[name] = PeerAccount()
         return link
 
-    def give(self, link: Link, gift: Mapping[Key, float]) -> None:
+    def give(self, link: PeerAccount, gift: Mapping[Key, float]) -> None:
         """Gives; what is negative is taken."""
         _add(link.given, gift, 1.0)
         _add(self.held, gift, -1.0)
 
-    def take(self, link: Link, given: Mapping[Key, float], life: int, sequence: int) -> bool:
+    def take(self, link: PeerAccount, given: Mapping[Key, float], life: int, sequence: int) -> bool:
         """Notes the sum that the other node has given. Returns whether it has changed."""
         if (life, sequence) <= link.heard:
             return False
@@ -84,7 +84,7 @@ class Ledger:
         link.heard = (life, sequence)
         return True
 
-    def reborn(self, link: Link, life: int) -> None:
+    def reborn(self, link: PeerAccount, life: int) -> None:
         """The other node has restarted: undoes what its former lifetime gave."""
         if life > link.heard[0]:
             self.take(link, {}, life, 0)

@@ -15,7 +15,7 @@ from typing import IO, Self, TypeVar
 
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound
 from ._cid import RAW, Buffer, Cid
-from ._dag import Link, links
+from ._dag import DagLink, links
 from ._encrypted_files import KEY_BYTES, SealedBuilder, Sealer
 from ._file_dag import FileBuilder
 from ._file_hashing import add_folder, add_path, check_unchanged, file_status
@@ -100,7 +100,7 @@ class Addition:
 
     def path(
         self, path: Path, *, hidden: bool, progress: Callable[[int], None], selection: Selection | None = None
-    ) -> Link:
+    ) -> DagLink:
         """Makes the blocks of a file or folder. See `add_path`."""
         if self._sealer is None:
             return add_path(path, self.write, hidden=hidden, progress=progress, selection=selection)
@@ -108,7 +108,7 @@ class Addition:
             return self._sealed_file(path, progress)
         return add_folder(path, self.write, hidden, lambda file: self._sealed_file(file, progress), selection)
 
-    def _sealed_file(self, path: Path, progress: Callable[[int], None]) -> Link:
+    def _sealed_file(self, path: Path, progress: Callable[[int], None]) -> DagLink:
         builder, found = self.builder(), file_status(path)
         with path.open("rb", buffering=0) as file:
             while builder.size <= found.st_size and (data := file.read(PART)):  # something may write to it for ever
@@ -117,7 +117,7 @@ class Addition:
         check_unchanged(path, found, builder.size)
         return builder.finish()
 
-    def finish(self, root: Link) -> Cid:
+    def finish(self, root: DagLink) -> Cid:
         """All blocks were written. Returns when they are on the disk."""
         origin = self._state(root.cid) if self._state is not None else b""
         self.store.finish(self._tree, root.cid, root.size, origin=origin)
@@ -164,7 +164,7 @@ def keep(store: BlockStore, terms: Tree, has: Callable[[Cid], bool] = lambda _: 
         for cid in blocks(root, get):
             place = store.span(cid) if has(cid) and addition.keep(cid) else None
             size += place[2] if place else len(get(cid))
-        addition.finish(Link("", size, root))
+        addition.finish(DagLink("", size, root))
 
 
 def pin(store: BlockStore, root: Cid, realm: str) -> None:
@@ -245,8 +245,8 @@ def _read(
     source: Path | Buffer | IO[bytes],
     progress: Progress,
     new_builder: Callable[[], FileBuilder | SealedBuilder],
-    add_files: Callable[[Path, Callable[[int], None]], Link],
-) -> Link:
+    add_files: Callable[[Path, Callable[[int], None]], DagLink],
+) -> DagLink:
     done = total = 0
 
     def read(size: int) -> None:

@@ -10,14 +10,14 @@ from typing import Protocol, runtime_checkable
 
 from ..errors import ContentFailed
 from ._cid import RAW, Cid, parse_path
-from ._dag import Kind, read_node
+from ._dag import NodeKind, read_node
 from ._file_dag import FileWalk
 from ._group_encryption import lock_of
 from .provenance._in_toto_statement import Origin
-from .provenance._signed_statements import Signer, stated
+from .provenance._signed_statements import EnvelopeSigner, stated
 
 
-class Attester(Signer, Protocol):
+class StatementSigner(EnvelopeSigner, Protocol):
     """A node's identity: signs statements, and verifies those of others."""
 
     @property
@@ -31,16 +31,16 @@ class Attester(Signer, Protocol):
 
 
 @runtime_checkable
-class Attesting(Protocol):
+class AttestingGuard(Protocol):
     """A guard of frames that can sign statements, too."""
 
     @property
-    def attester(self) -> Attester: ...
+    def attester(self) -> StatementSigner: ...
 
 
-def attester_of(guard: object) -> Attester | None:
+def attester_of(guard: object) -> StatementSigner | None:
     """The identity of the node that has this guard; None if it has none."""
-    return guard.attester if isinstance(guard, Attesting) else None
+    return guard.attester if isinstance(guard, AttestingGuard) else None
 
 
 def origin_of(
@@ -51,7 +51,7 @@ def origin_of(
     node: str,
     realm: str,
     made_us: int,
-    attester: Attester | None,
+    attester: StatementSigner | None,
     get: Callable[[Cid], bytes | None] | None = None,
     folders: Sequence[Cid] = (),
 ) -> bytes:
@@ -97,7 +97,7 @@ def _file_hash(root: Cid, get: Callable[[Cid], bytes | None]) -> str:
             raise ContentFailed(f"block {cid} was removed or damaged while {root} was added. Add the content again")
         return data
 
-    if root.codec == RAW or (node := read_node(root, block(root))).kind != Kind.FILE or lock_of(node) is not None:
+    if root.codec == RAW or (node := read_node(root, block(root))).kind != NodeKind.FILE or lock_of(node) is not None:
         return ""
     walk, digest = FileWalk(root), sha256()
     while (wanted := walk.wanted) is not None:

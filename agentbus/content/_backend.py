@@ -26,7 +26,7 @@ ROLE = "role:"
 """What stands before a role among the readers of some content."""
 
 
-class _Opened:
+class _SharedStore:
     """A store that several nodes of this process use."""
 
     def __init__(self, store: BlockStore) -> None:
@@ -34,7 +34,7 @@ class _Opened:
         self.users = 0
 
 
-_stores: dict[Path, _Opened] = {}
+_stores: dict[Path, _SharedStore] = {}
 _lock = threading.Lock()
 _warned: set[str] = set()
 
@@ -54,7 +54,7 @@ def open_store(folder: Path) -> BlockStore:
     with _lock:
         opened = _stores.get(folder)
         if opened is None:
-            opened = _stores[folder] = _Opened(BlockStore(folder, limit=content_limit(folder)))
+            opened = _stores[folder] = _SharedStore(BlockStore(folder, limit=content_limit(folder)))
             for warning in opened.store.warnings():
                 if warning not in _warned:
                     _warned.add(warning)
@@ -105,7 +105,7 @@ def may_read(inbound: Inbound, trees: Sequence[Tree]) -> bool:
     )
 
 
-class Station:
+class ContentBackend:
     """One node's.
 
     Args:

@@ -18,7 +18,7 @@ from ..errors import ContentInvalid
 from ._cid import DAG_PB, MAX_BLOCK, RAW, SHA2_256, Buffer, Cid, read_number, write_number
 
 
-class Link(NamedTuple):
+class DagLink(NamedTuple):
     """A named reference to what lies below another block."""
 
     name: str
@@ -28,7 +28,7 @@ class Link(NamedTuple):
     cid: Cid
 
 
-class Kind(IntEnum):
+class NodeKind(IntEnum):
     """What a node is."""
 
     RAW = 0
@@ -37,17 +37,17 @@ class Kind(IntEnum):
     FILE = 2
     METADATA = 3
     SYMLINK = 4
-    """`Node.data` is its target."""
+    """`DagNode.data` is its target."""
     SHARD = 5
     """A part of a large folder (see `folders`)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class DagNode:
     """A node, as its block says. Whether its links keep what it promises shows when they are followed."""
 
-    kind: Kind
-    links: tuple[Link, ...] = ()
+    kind: NodeKind
+    links: tuple[DagLink, ...] = ()
     data: bytes = b""
     """Of a file: what stands before the pieces that its links name."""
     size: int = 0
@@ -59,7 +59,7 @@ class Node:
     """Places in a shard."""
 
 
-def encode_node(node: Node) -> bytes:
+def encode_node(node: DagNode) -> bytes:
     """The node's block.
 
     Raises:
@@ -68,18 +68,18 @@ def encode_node(node: Node) -> bytes:
     fields = bytearray((8, node.kind))
     if node.data:
         fields += b"\x12%b%b" % (write_number(len(node.data)), node.data)
-    if node.kind in {Kind.FILE, Kind.RAW}:
+    if node.kind in {NodeKind.FILE, NodeKind.RAW}:
         fields += b"\x18" + write_number(node.size)
     for size in node.sizes:
         fields += b"\x20" + write_number(size)
-    if node.kind == Kind.SHARD:
+    if node.kind == NodeKind.SHARD:
         fields += b"\x28%b\x30%b" % (write_number(node.hash_type), write_number(node.fanout))
     named = sorted(((name_bytes(link.name), link) for link in node.links), key=lambda pair: pair[0])
     links = b"".join([encode_link(name, link) for name, link in named])
     return b"%b\x0a%b%b" % (links, write_number(len(fields)), fields)
 
 
-def encode_link(name: bytes, link: Link) -> bytes:
+def encode_link(name: bytes, link: DagLink) -> bytes:
     """A link's part of its node's block."""
     fields = b"\x0a\x24%b\x12%b%b\x18%b" % (link.cid.to_bytes(), write_number(len(name)), name, write_number(link.size))
     return b"\x12%b%b" % (write_number(len(fields)), fields)
@@ -93,7 +93,7 @@ def name_bytes(name: str) -> bytes:
         raise ContentInvalid(f"the name {name!a} is no Unicode text: rename it, then add it again") from None
 
 
-def decode_node(data: Buffer) -> Node:
+def decode_node(data: Buffer) -> DagNode:
     """Reads a node's block.
 
     Raises:
@@ -101,7 +101,7 @@ def decode_node(data: Buffer) -> Node:
     """
     if len(data) > MAX_BLOCK:
         raise ContentInvalid(f"a block of {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
-    links: list[Link] = []
+    links: list[DagLink] = []
     content: bytes | None = None
     for field, value in _fields(data):
         if field == 2 and isinstance(value, bytes):
@@ -115,27 +115,27 @@ def decode_node(data: Buffer) -> Node:
     return _unixfs(content, tuple(links))
 
 
-def read_node(cid: Cid, data: Buffer) -> Node:
-    """What a block is: a node, or a raw piece of a file, whose bytes are not copied into `Node.data`.
+def read_node(cid: Cid, data: Buffer) -> DagNode:
+    """What a block is: a node, or a raw piece of a file, whose bytes are not copied into `DagNode.data`.
 
     Raises:
         ContentInvalid: see `decode_node`.
     """
-    return Node(Kind.RAW, size=len(data)) if cid.codec == RAW else decode_node(data)
+    return DagNode(NodeKind.RAW, size=len(data)) if cid.codec == RAW else decode_node(data)
 
 
-def links(cid: Cid, data: Buffer) -> tuple[Link, ...]:
+def links(cid: Cid, data: Buffer) -> tuple[DagLink, ...]:
     """The blocks right below this one; none below a raw piece of a file. Raises `ContentInvalid`."""
     return () if cid.codec == RAW else decode_node(data).links
 
 
-def _link(data: bytes) -> Link:
+def _link(data: bytes) -> DagLink:
     if data[:3] == b"\x0a\x24\x01" and data[4:6] == SHA2_256 and data[38:39] == b"\x12" and len(data) > 40:
         name_end = 40 + data[39]  # nearly all links are written so, and read in a third of the time
         if data[39] < 128 and data[name_end : name_end + 1] == b"\x18" and data[3] in {RAW, DAG_PB}:
             size, end = read_number(data, name_end + 1)
             if end == len(data):
-                return Link(_text(data[40:name_end]), size, Cid(data[3], data[6:38]))
+                return DagLink(_text(data[40:name_end]), size, Cid(data[3], data[6:38]))
     name, size, cid = "", 0, None
     for field, value in _fields(data):
         if field == 1 and isinstance(value, bytes):
@@ -150,7 +150,7 @@ def _link(data: bytes) -> Link:
             raise _damaged(f"field {field} of a link")
     if cid is None:
         raise _damaged("a link without an address")
-    return Link(name, size, cid)
+    return DagLink(name, size, cid)
 
 
 def _text(data: bytes) -> str:
@@ -160,7 +160,7 @@ def _text(data: bytes) -> str:
         raise _damaged("a name that is no Unicode text") from None
 
 
-def _unixfs(content: bytes, links: tuple[Link, ...]) -> Node:
+def _unixfs(content: bytes, links: tuple[DagLink, ...]) -> DagNode:
     numbers: dict[int, int] = {}
     sizes: list[int] = []
     data = b""
@@ -177,13 +177,13 @@ def _unixfs(content: bytes, links: tuple[Link, ...]) -> Node:
         if len(sizes) > len(links) or len(numbers) > 16:
             raise _damaged("more sizes than links")
     kind = numbers.get(1, -1)
-    if kind not in Kind.__members__.values():
+    if kind not in NodeKind.__members__.values():
         raise _damaged(f"kind {kind}")
-    is_file = kind in {Kind.FILE, Kind.RAW}
+    is_file = kind in {NodeKind.FILE, NodeKind.RAW}
     if is_file and (len(sizes) != len(links) or numbers.get(3, len(data) + sum(sizes)) != len(data) + sum(sizes)):
         raise _damaged("a file whose size is not that of its pieces")
     size = len(data) + sum(sizes) if is_file else 0
-    return Node(Kind(kind), links, data, size, tuple(sizes), numbers.get(5, 0), numbers.get(6, 0))
+    return DagNode(NodeKind(kind), links, data, size, tuple(sizes), numbers.get(5, 0), numbers.get(6, 0))
 
 
 def _fields(data: Buffer) -> Iterator[tuple[int, int | bytes]]:

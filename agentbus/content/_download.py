@@ -7,18 +7,18 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 
 from ..messaging._port import Port
-from ._backend import Station
+from ._backend import ContentBackend
 from ._cid import RAW, Cid
 from ._dag import read_node
 from ._encrypted_files import SealedWalk
 from ._file_dag import FileWalk
 from ._file_lock import download_turn
-from ._group_encryption import Keys, lock_of
+from ._group_encryption import GroupKeyring, lock_of
 from .transfer import Fetch
 from .transfer._downloader import Progress
 
 
-class Getting:
+class BlockLoader:
     """Fetches only the blocks that are asked for, until `start_whole` or `whole` asks for all of them.
 
     Args:
@@ -28,7 +28,7 @@ class Getting:
         progress: see `Exchange.fetch`.
     """
 
-    def __init__(self, station: Station, port: Port, root: Cid, progress: Progress | None) -> None:
+    def __init__(self, station: ContentBackend, port: Port, root: Cid, progress: Progress | None) -> None:
         self._station = station
         self._port = port
         self._realm = port.bus.subjects.realm
@@ -37,7 +37,7 @@ class Getting:
         self._fetch: Fetch | None = None
         self._whole = False
         self._prefetched: set[Cid] = set()
-        self.keys = Keys(station.hosted)
+        self.keys = GroupKeyring(station.hosted)
 
     @property
     def is_fetching(self) -> bool:
@@ -135,7 +135,7 @@ class Getting:
 
 
 @asynccontextmanager
-async def leased(station: Station, root: Cid) -> AsyncGenerator[None]:
+async def leased(station: ContentBackend, root: Cid) -> AsyncGenerator[None]:
     """Protects content from collections."""
     leasing = asyncio.ensure_future(asyncio.to_thread(lambda: station.store().lease(root)))
     try:

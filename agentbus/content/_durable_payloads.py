@@ -21,7 +21,7 @@ AT_ONCE = 8
 """Pieces that are on their way at once."""
 
 
-class KeptContent:
+class DurablePayloadStore:
     """One node's access to it.
 
     Args:

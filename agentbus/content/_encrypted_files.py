@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import ContentInvalid
 from ._cid import Buffer, Cid
-from ._dag import Kind, Link, Node
+from ._dag import DagLink, DagNode, NodeKind
 from ._file_dag import CHUNK, FileBuilder, FileWalk, Write, write_node
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class Sealer:
         write: gets each block.
     """
 
-    def __init__(self, key: bytes, first: Link, write: Write) -> None:
+    def __init__(self, key: bytes, first: DagLink, write: Write) -> None:
         self.key = key
         self.first = first
         self.write = write
@@ -86,12 +86,12 @@ class SealedBuilder:
             at = end
         self._rest += view[at:]
 
-    def finish(self) -> Link:
+    def finish(self) -> DagLink:
         """Ends the file. See `FileBuilder.finish`."""
         self._piece(last=True)
         body, first = self._file.finish(), self._sealer.first
         sizes = first.size, self._file.size
-        return write_node(Node(Kind.FILE, (first, body), size=sum(sizes), sizes=sizes), self._sealer.write)
+        return write_node(DagNode(NodeKind.FILE, (first, body), size=sum(sizes), sizes=sizes), self._sealer.write)
 
     def _piece(self, *, last: bool) -> None:
         sealed = self._cipher.encrypt(_nonce(self._number, last), self._rest, None)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ..errors import ContentInvalid
 from ._cid import DAG_PB, RAW, Buffer, Cid, cid_of
-from ._dag import Kind, Link, Node, encode_node, read_node
+from ._dag import DagLink, DagNode, NodeKind, encode_node, read_node
 
 CHUNK = 1 << 20
 """Bytes of a piece. The last one may be smaller."""
@@ -34,10 +34,10 @@ def ignore(_cid: Cid, _data: Buffer) -> None:
     """A `Write` for whoever wants the address alone."""
 
 
-class Part(NamedTuple):
+class FilePart(NamedTuple):
     """A part of a file: what links to it must say."""
 
-    link: Link
+    link: DagLink
     size: int
     """Bytes of the file that it holds."""
 
@@ -49,7 +49,7 @@ class FileBuilder:
         self._write = write
         self._rest = bytearray()
         """Less than a piece."""
-        self._levels: list[list[Part]] = [[]]
+        self._levels: list[list[FilePart]] = [[]]
         """Parts that wait for a node above them: pieces, nodes above pieces, and so on. Each has fewer than `WIDTH`."""
         self.size = 0
         """Bytes of the file so far."""
@@ -75,9 +75,9 @@ class FileBuilder:
         if self._rest or self.size % CHUNK:
             raise ValueError("add_leaf after data that is no whole piece: add whole pieces, or data alone")
         self.size += size
-        self._put(Part(Link("", size, cid), size), 0)
+        self._put(FilePart(DagLink("", size, cid), size), 0)
 
-    def finish(self) -> Link:
+    def finish(self) -> DagLink:
         """Ends the file. The link's name is empty, and its size is that of all blocks; the file's own is `size`."""
         if self._rest or self._levels == [[]]:
             self._piece(self._rest)
@@ -92,28 +92,28 @@ class FileBuilder:
         cid = cid_of(RAW, data)
         self._write(cid, data)
         self.size += len(data)
-        self._put(Part(Link("", len(data), cid), len(data)), 0)
+        self._put(FilePart(DagLink("", len(data), cid), len(data)), 0)
 
-    def _put(self, part: Part, level: int) -> None:
+    def _put(self, part: FilePart, level: int) -> None:
         if level == len(self._levels):
             self._levels.append([])
         self._levels[level].append(part)
         if len(self._levels[level]) == WIDTH:
             self._put(self._node(level), level + 1)
 
-    def _node(self, level: int) -> Part:
+    def _node(self, level: int) -> FilePart:
         parts, self._levels[level] = self._levels[level], []
         sizes = tuple(part.size for part in parts)
-        node = Node(Kind.FILE, tuple(part.link for part in parts), size=sum(sizes), sizes=sizes)
-        return Part(write_node(node, self._write), node.size)
+        node = DagNode(NodeKind.FILE, tuple(part.link for part in parts), size=sum(sizes), sizes=sizes)
+        return FilePart(write_node(node, self._write), node.size)
 
 
-def write_node(node: Node, write: Write) -> Link:
+def write_node(node: DagNode, write: Write) -> DagLink:
     """Writes a node, and links to it."""
     block = encode_node(node)
     cid = cid_of(DAG_PB, block)
     write(cid, block)
-    return Link("", len(block) + sum(link.size for link in node.links), cid)
+    return DagLink("", len(block) + sum(link.size for link in node.links), cid)
 
 
 class FileWalk:
@@ -157,7 +157,7 @@ class FileWalk:
         """
         cid, offset, size, depth = self._left.pop()
         node = read_node(cid, block)
-        if node.kind not in {Kind.FILE, Kind.RAW}:
+        if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
             raise ContentInvalid(f"{cid} is a {node.kind.name.lower()}, not a file: list it, then open a file in it")
         if size not in {None, node.size} or depth > DEPTH:
             raise ContentInvalid(f"block {cid} does not fit into its file, which was put together wrongly: add it anew")
@@ -169,7 +169,7 @@ class FileWalk:
         begin, end = max(self._at - offset, 0), max((self._end or 0) - offset, 0)
         return data if begin == 0 and end >= len(data) else memoryview(data)[begin:end]
 
-    def _follow(self, node: Node, offset: int, depth: int) -> None:
+    def _follow(self, node: DagNode, offset: int, depth: int) -> None:
         below: list[tuple[Cid, int, int | None, int]] = []
         for link, size in zip(node.links, node.sizes, strict=True):
             if size and offset + size > self._at and offset < (self._end or 0):

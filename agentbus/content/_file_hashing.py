@@ -24,7 +24,7 @@ from ._links import Selection
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from ._dag import Link
+    from ._dag import DagLink
 
     Progress = Callable[[int], None]
 
@@ -33,7 +33,7 @@ RUN = 16
 Run = list[tuple[Cid, int]]
 
 
-def address(path: str | os.PathLike[str], *, hidden: bool = False, threads: int = 2) -> Link:
+def address(path: str | os.PathLike[str], *, hidden: bool = False, threads: int = 2) -> DagLink:
     """The address of a file or folder, which is only read: see `add_path`."""
     return add_path(path, hidden=hidden, threads=threads)
 
@@ -46,7 +46,7 @@ def add_path(
     threads: int = 2,
     progress: Progress = lambda _: None,
     selection: Selection | None = None,
-) -> Link:
+) -> DagLink:
     """Makes the blocks of a file or folder. If `path` itself is a symbolic link, it is followed.
 
     Args:
@@ -72,13 +72,13 @@ def add_path(
 
 
 def add_folder(
-    root: Path, write: Write, hidden: bool, add_file: Callable[[Path], Link], selection: Selection | None = None
-) -> Link:
+    root: Path, write: Write, hidden: bool, add_file: Callable[[Path], DagLink], selection: Selection | None = None
+) -> DagLink:
     """Makes the blocks of a folder, and has `add_file` make those of each file in it. See `add_path`."""
     return FolderScan(write, selection or Selection(hidden=hidden), add_file).run(root)
 
 
-def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: int, progress: Progress) -> Link:
+def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: int, progress: Progress) -> DagLink:
     found = file_status(path)
     builder = FileBuilder(write)
     pieces = max(-(-found.st_size // CHUNK), 1)

@@ -24,7 +24,7 @@ POLL_S = 0.05
 """Seconds between two attempts to take a lock. A blocking attempt could not be cancelled."""
 
 
-class FileLock:
+class HeldLock:
     """A lock that this process holds until the end of its ``with`` block.
 
     Attributes:
@@ -51,7 +51,7 @@ class FileLock:
         os.close(self.descriptor)
 
 
-def try_lock_file(path: Path) -> FileLock | None:
+def try_lock_file(path: Path) -> HeldLock | None:
     """Locks a file that exists only for this purpose, and that is deleted on release.
 
     Returns None if another holder has the lock. Raises `OSError` if the file cannot be created or locked.
@@ -64,13 +64,13 @@ def try_lock_file(path: Path) -> FileLock | None:
             descriptor, found = os.open(path, flags), True
         except FileNotFoundError:
             return None
-    return FileLock(descriptor, path, found=found) if _locked(descriptor, path) else None
+    return HeldLock(descriptor, path, found=found) if _locked(descriptor, path) else None
 
 
-def try_lock_folder(path: Path) -> FileLock | None:
+def try_lock_folder(path: Path) -> HeldLock | None:
     """Locks a folder without writing to it. Returns and raises as `try_lock_file`."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    return FileLock(descriptor, None, found=False) if _locked(descriptor, path) else None
+    return HeldLock(descriptor, None, found=False) if _locked(descriptor, path) else None
 
 
 def _locked(descriptor: int, path: Path) -> bool:
@@ -114,7 +114,7 @@ async def download_turn(store: Path, root: Cid, progress: Progress | None) -> As
             due_s = None  # a late call must not write to a descriptor that was closed and reused
 
 
-async def _wait(path: Path, progress: Progress | None) -> FileLock | None:
+async def _wait(path: Path, progress: Progress | None) -> HeldLock | None:
     """Returns None if the holder has stalled, or if the store has no place for a lock."""
     loop = asyncio.get_running_loop()
     seen, changed_s = b"", loop.time()

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from ..errors import ContentInvalid
 from ._cid import Buffer, Cid, shown
-from ._dag import Kind, Link, Node, encode_link, name_bytes, read_node
+from ._dag import DagLink, DagNode, NodeKind, encode_link, name_bytes, read_node
 from ._file_dag import Write, write_node
 
 SPLIT = 256 << 10
@@ -37,7 +37,7 @@ def check_name(name: str, windows: bool = WINDOWS) -> None:
         raise ContentInvalid(f"a folder with an entry named {shown(name)}, which is no name of a file here: rename it")
 
 
-def build_folder(entries: Iterable[Link], write: Write) -> Link:
+def build_folder(entries: Iterable[DagLink], write: Write) -> DagLink:
     """Makes the blocks of a folder. `write` gets them, children before parents.
 
     Returns:
@@ -54,29 +54,29 @@ def build_folder(entries: Iterable[Link], write: Write) -> Link:
         check_name(link.name, windows=False)
         size += len(encode_link(name_bytes(link.name), link))
     if size <= SPLIT:
-        return write_node(Node(Kind.FOLDER, links), write)
+        return write_node(DagNode(NodeKind.FOLDER, links), write)
     return _shard([(name_hash(link.name), link) for link in links], 0, write)
 
 
-def build_symlink(target: str, write: Write) -> Link:
+def build_symlink(target: str, write: Write) -> DagLink:
     """Makes the block of a symbolic link. Its target is kept as it is, wherever that may be."""
-    return write_node(Node(Kind.SYMLINK, data=name_bytes(target)), write)
+    return write_node(DagNode(NodeKind.SYMLINK, data=name_bytes(target)), write)
 
 
-def _shard(entries: list[tuple[int, Link]], depth: int, write: Write) -> Link:
+def _shard(entries: list[tuple[int, DagLink]], depth: int, write: Write) -> DagLink:
     if depth == 8:
         names = ", ".join(shown(link.name) for _, link in entries[:2])
         raise ContentInvalid(f"a folder with names of one hash, {names}: rename one of them")
-    places: dict[int, list[tuple[int, Link]]] = {}
+    places: dict[int, list[tuple[int, DagLink]]] = {}
     for entry in entries:
         places.setdefault(entry[0] >> (56 - 8 * depth) & 255, []).append(entry)
-    links: list[Link] = []
+    links: list[DagLink] = []
     for place, found in places.items():
         link = found[0][1] if len(found) == 1 else _shard(found, depth + 1, write)
         links.append(link._replace(name=f"{place:02X}{link.name}"))
     bits = sum(1 << place for place in places)
     data = bits.to_bytes((bits.bit_length() + 7) // 8, "big")
-    return write_node(Node(Kind.SHARD, tuple(links), data, hash_type=HASH_TYPE, fanout=FANOUT), write)
+    return write_node(DagNode(NodeKind.SHARD, tuple(links), data, hash_type=HASH_TYPE, fanout=FANOUT), write)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class FolderWalk:
         """`wanted` and some blocks that are needed after it, so that they can be fetched together."""
         return [shard.cid for shard in self._left[: -count - 1 : -1]]
 
-    def take(self, block: Buffer) -> list[Link]:
+    def take(self, block: Buffer) -> list[DagLink]:
         """The entries in this block.
 
         Raises:
@@ -117,9 +117,9 @@ class FolderWalk:
         """
         shard = self._left.pop()
         node = read_node(shard.cid, block)
-        if node.kind == Kind.SHARD:
+        if node.kind == NodeKind.SHARD:
             return self._entries(shard, node)
-        if node.kind != Kind.FOLDER or shard.bits:
+        if node.kind != NodeKind.FOLDER or shard.bits:
             raise ContentInvalid(f"{shard.cid} is a {node.kind.name.lower()}, not a folder: open it as what it is")
         if len({link.name for link in node.links}) < len(node.links):
             raise ContentInvalid(f"folder {shard.cid} has two entries of one name: add it anew")
@@ -127,13 +127,13 @@ class FolderWalk:
             check_name(link.name, self._windows)
         return [link for link in node.links if self._name in {None, link.name}]
 
-    def _entries(self, shard: _Shard, node: Node) -> list[Link]:
+    def _entries(self, shard: _Shard, node: DagNode) -> list[DagLink]:
         step = node.fanout.bit_length() - 1
         if node.hash_type != HASH_TYPE or node.fanout != 1 << step or not 3 <= step <= 10 or shard.bits + step > 64:
             raise ContentInvalid(f"folder {shard.cid} is sharded in a way that no program makes: add it anew")
         digits = len(f"{node.fanout - 1:X}")
         sought = None if self._name is None else name_hash(self._name) >> (64 - shard.bits - step)
-        found: list[Link] = []
+        found: list[DagLink] = []
         below: list[_Shard] = []
         for link in node.links:
             place, name = link.name[:digits], link.name[digits:]
@@ -154,7 +154,7 @@ class FolderWalk:
         return [link for link in found if self._name in {None, link.name}]
 
 
-def read_folder(root: Cid, get: Callable[[Cid], Buffer], name: str | None = None) -> Iterator[Link]:
+def read_folder(root: Cid, get: Callable[[Cid], Buffer], name: str | None = None) -> Iterator[DagLink]:
     """The entries of a folder, or the one of this name, in the order of their blocks. See `FolderWalk`."""
     walk = FolderWalk(root, name)
     while walk.wanted:

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 from ..errors import ContentNotFound
 from ..observability._terminal import shell_word
 from ._cid import RAW, Cid
-from ._dag import Kind, Link, read_node
+from ._dag import DagLink, NodeKind, read_node
 from ._folder_dag import FolderWalk
 
 Block = Callable[[Cid], Awaitable[bytes]]
 """Gets a block."""
 AT_ONCE = 64
 """Blocks that are requested together."""
-KINDS = {Kind.FOLDER: "folder", Kind.SHARD: "folder", Kind.SYMLINK: "link"}
+KINDS = {NodeKind.FOLDER: "folder", NodeKind.SHARD: "folder", NodeKind.SYMLINK: "link"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
     return folder
 
 
-async def _links(folder: Cid, block: Block, name: str | None = None) -> AsyncIterator[Link]:
+async def _links(folder: Cid, block: Block, name: str | None = None) -> AsyncIterator[DagLink]:
     walk = FolderWalk(folder, name)
     ahead: dict[Cid, bytes] = {}
     while (wanted := walk.wanted) is not None:

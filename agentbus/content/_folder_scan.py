@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..errors import ContentInvalid
-from ._dag import Link
+from ._dag import DagLink
 from ._file_dag import Write
 from ._folder_dag import build_folder, build_symlink
 from ._links import Selection, inside_target, is_cached_file
@@ -32,7 +32,7 @@ class _OpenFolder:
     real: Path
     top: Path
     entries: Iterator[os.DirEntry[str]]
-    found: list[Link] = field(default_factory=list[Link])
+    found: list[DagLink] = field(default_factory=list[DagLink])
 
 
 class FolderScan:
@@ -43,7 +43,7 @@ class FolderScan:
         add_file: makes the blocks of a file.
     """
 
-    def __init__(self, write: Write, selection: Selection, add_file: Callable[[Path], Link]) -> None:
+    def __init__(self, write: Write, selection: Selection, add_file: Callable[[Path], DagLink]) -> None:
         self._write = write
         self._selection = selection
         self._add_file = add_file
@@ -51,7 +51,7 @@ class FolderScan:
         self._hidden: list[str] = []
         self._hidden_count = 0
 
-    def run(self, root: Path) -> Link:
+    def run(self, root: Path) -> DagLink:
         """Returns a link to the folder. Raises as `hashing.add_path`."""
         real = root.resolve()
         if self._is_store(real):
@@ -94,7 +94,7 @@ class FolderScan:
         if link is not None:
             folder.found.append(link._replace(name=entry.name))
 
-    def _symlink(self, entry: os.DirEntry[str], folder: _OpenFolder) -> Link | None:
+    def _symlink(self, entry: os.DirEntry[str], folder: _OpenFolder) -> DagLink | None:
         """Returns None for a link that is left out, and for a followed folder, which `run` adds next."""
         path, mode = folder.real / entry.name, self._selection.links
         target, inside = os.readlink(path), inside_target(path, folder.top)
@@ -116,7 +116,7 @@ class FolderScan:
         )
         return None
 
-    def _follow(self, entry: os.DirEntry[str], target: str) -> Link | None:
+    def _follow(self, entry: os.DirEntry[str], target: str) -> DagLink | None:
         remedy = "Remove the link, or add the folder without --links follow"
         cycle = ContentInvalid(f"the link {entry.path} -> {target} is part of a cycle. {remedy}")
         try:

@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 from ..errors import ConfigurationError, Unauthorized
 from ._cid import RAW, Buffer, Cid, cid_of
-from ._dag import Kind, Link, Node, read_node
+from ._dag import DagLink, DagNode, NodeKind, read_node
 from ._encrypted_files import SealedWalk, Sealer
 from ._file_dag import CHUNK, FileWalk, Write
 
@@ -46,7 +46,7 @@ Hosted = Callable[[], Iterable[object]]
 """What may fulfil the protocols: a node's agents, and its identity."""
 
 
-class Lock(NamedTuple):
+class KeyBlock(NamedTuple):
     """The first block of an encrypted file."""
 
     group: str
@@ -74,10 +74,10 @@ def sealer_for(group: str, hosted: Hosted, new_key: bytes, write: Write) -> Seal
         )
     cid = cid_of(RAW, block)
     write(cid, block)
-    return Sealer(new_key, Link("", len(block), cid), write)
+    return Sealer(new_key, DagLink("", len(block), cid), write)
 
 
-class Keys:
+class GroupKeyring:
     """Reads files, encrypted or not, with the keys that this node has.
 
     Args:
@@ -96,7 +96,7 @@ class Keys:
         first = lock_of(node)
         return FileWalk(file) if first is None else self.opened(file, node, get(first))
 
-    def opened(self, file: Cid, node: Node, first: Buffer) -> FileWalk | SealedWalk:
+    def opened(self, file: Cid, node: DagNode, first: Buffer) -> FileWalk | SealedWalk:
         """Reads a file that may be encrypted, as `lock_of` says. Blocks.
 
         Args:
@@ -115,7 +115,7 @@ class Keys:
             key = self._known[cid] = self._key(file, lock)
         return SealedWalk(file, node.sizes[0], node.size, key)
 
-    def _key(self, file: Cid, lock: Lock) -> bytes:
+    def _key(self, file: Cid, lock: KeyBlock) -> bytes:
         for each in self._hosted():
             if isinstance(each, KeyOpener) and (key := each.unseal_content_key(lock.group, lock.keys)) is not None:
                 return key
@@ -125,19 +125,19 @@ class Keys:
         )
 
 
-def lock_of(node: Node) -> Cid | None:
-    """The first block of a file, if it may be a `Lock`: no program begins a file with so small a block, and goes on."""
-    if node.kind != Kind.FILE or len(node.links) != 2 or node.data or node.sizes[0] >= CHUNK:
+def lock_of(node: DagNode) -> Cid | None:
+    """The first block of a file, if it may be a `KeyBlock`: no program starts a longer file with so small a block."""
+    if node.kind != NodeKind.FILE or len(node.links) != 2 or node.data or node.sizes[0] >= CHUNK:
         return None
     first = node.links[0].cid
     return first if first.codec == RAW else None
 
 
-def read_lock(block: Buffer) -> Lock | None:
+def read_lock(block: Buffer) -> KeyBlock | None:
     """What the first block of a file says; None if the file is not encrypted."""
     data = bytes(block)
     start = len(MAGIC) + 2
     if not data.startswith(MAGIC) or len(data) < start:
         return None
     end = start + int.from_bytes(data[len(MAGIC) : start], "big")
-    return Lock(data[start:end].decode(errors="replace"), data[end:])
+    return KeyBlock(data[start:end].decode(errors="replace"), data[end:])

@@ -16,10 +16,10 @@ from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnecte
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._port import Port
 from ..messaging._serialization import LargeMessage
-from ._durable_payloads import KeptContent
+from ._durable_payloads import DurablePayloadStore
 
 if TYPE_CHECKING:
-    from ._backend import Station
+    from ._backend import ContentBackend
     from ._cid import Cid
     from .store import BlockStore
 
@@ -30,7 +30,7 @@ QUIET_S = 0.5
 Otherwise a program that publishes one and ends would send a reference to nothing."""
 
 
-class ContentCarrier:
+class LargeMessageStore:
     """One node's.
 
     Args:
@@ -39,12 +39,12 @@ class ContentCarrier:
         streams: the realm's, which have the content of durable events.
     """
 
-    def __init__(self, port: Port, station: Callable[[], Station], streams: DurableStreams) -> None:
+    def __init__(self, port: Port, station: Callable[[], ContentBackend], streams: DurableStreams) -> None:
         self._port = port
         self._bus = port.bus
         self._station = station
-        self._kept = KeptContent(self._bus, streams)
-        self._fetches: dict[tuple[bytes, int], _Shared] = {}
+        self._kept = DurablePayloadStore(self._bus, streams)
+        self._fetches: dict[tuple[bytes, int], _SharedFetch] = {}
         self._added_s = self._kept_s = float("-inf")
         self._tidying: asyncio.Task[None] | None = None
 
@@ -65,7 +65,9 @@ class ContentCarrier:
         self._expires()
         return LargeMessage(root=root.to_bytes(), size=len(payload), type=kind, holder=self._bus.inbox, store=store.id)
 
-    def _add(self, station: Station, kind: str, payload: bytes, readers: tuple[str, ...]) -> tuple[BlockStore, Cid]:
+    def _add(
+        self, station: ContentBackend, kind: str, payload: bytes, readers: tuple[str, ...]
+    ) -> tuple[BlockStore, Cid]:
         from ._add import Addition, add
         from .store import Tree
 
@@ -143,7 +145,7 @@ class ContentCarrier:
         if shared is None:  # several agents of this node may hear one message
             work = self._fetch(told, self._readers(subject))
             name = f"{self._port.source}: fetch a {told.type}"
-            shared = self._fetches[key] = _Shared(self._bus.loop.create_task(work, name=name))
+            shared = self._fetches[key] = _SharedFetch(self._bus.loop.create_task(work, name=name))
         shared.users += 1
         try:
             return await asyncio.shield(shared.task)
@@ -155,7 +157,7 @@ class ContentCarrier:
 
     async def _fetch(self, told: LargeMessage, readers: tuple[str, ...]) -> bytes:
         from ._cid import Cid
-        from .transfer._codec import Held
+        from .transfer._codec import ProviderRecord
 
         root, _ = Cid.read(told.root)
         station = self._station()
@@ -167,7 +169,7 @@ class ContentCarrier:
         try:
             await asyncio.sleep(0)  # a holder that is known from the begin would get more time to come back
             if self._bus.subjects.is_inbox(told.holder):  # else it has to be looked for
-                fetch.found(told.holder, Held(root, told.store, readers))
+                fetch.found(told.holder, ProviderRecord(root, told.store, readers))
             await fetch.done()
         except (ContentNotFound, NotConnected):  # its sender has gone, or the broker: the message is lost
             await fetch.close()
@@ -212,7 +214,7 @@ class ContentCarrier:
         return b"".join(parts)
 
 
-class _Shared:
+class _SharedFetch:
     """A transfer that several wait for."""
 
     def __init__(self, task: asyncio.Task[bytes]) -> None:

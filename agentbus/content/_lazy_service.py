@@ -13,7 +13,7 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 
 if TYPE_CHECKING:
-    from ._backend import Station
+    from ._backend import ContentBackend
     from ._group_encryption import Hosted
     from ._service import Content
 
@@ -26,7 +26,7 @@ REPLICAS_S = 5.0
 """Seconds after its start at which a node looks whether there is content of which it has to keep several copies."""
 
 
-class Door:
+class LazyContentService:
     """One node's.
 
     Args:
@@ -44,7 +44,7 @@ class Door:
         self._port = port
         self._folder = folder
         self._process = os.getpid()
-        self._station: Station | None = None
+        self._station: ContentBackend | None = None
         heard = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
         self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in heard]
         self._timer: TimerHandle | None = None
@@ -62,14 +62,14 @@ class Door:
 
         return Content(self.station(), port)
 
-    def station(self) -> Station:
+    def station(self) -> ContentBackend:
         """The node's store and exchange, made at the first call. Raises `Closed` in a forked process."""
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
-            from ._backend import Station
+            from ._backend import ContentBackend
 
-            self._station = Station(self._bus, self._port, self._folder, self._hosted)
+            self._station = ContentBackend(self._bus, self._port, self._folder, self._hosted)
             for questions in self._questions:
                 questions.unsubscribe()  # it listens itself
         return self._station

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from ..errors import Closed, ContentFailed, ContentInvalid
 from ._add import in_own_thread
 from ._cid import RAW, Buffer, Cid, shown
-from ._dag import Kind, Link, read_node
+from ._dag import DagLink, NodeKind, read_node
 from ._encrypted_files import SealedWalk
 from ._file_dag import FileWalk
 from ._folder_dag import FolderWalk
@@ -52,7 +52,7 @@ LARGE = 1 << 20
 """Bytes of a file for which room is made even if it would fit."""
 DEEPEST = 512
 """Folders in one another."""
-FOLDERS = frozenset({Kind.FOLDER, Kind.SHARD})
+FOLDERS = frozenset({NodeKind.FOLDER, NodeKind.SHARD})
 STORE_ENTRY = re.compile(r"index\.db(-\w+)?|segments|manifests|leases|downloads|generation|reserve|lock|repair")
 """The names that a store uses in its folder."""
 
@@ -262,7 +262,7 @@ class _Update:
         kind = kind_of(item.cid, self._get)
         if kind in FOLDERS:
             self._folder(item)
-        elif kind == Kind.SYMLINK:
+        elif kind == NodeKind.SYMLINK:
             target = self._links[item.names] = os.fsdecode(bytes(read_node(item.cid, self._get(item.cid)).data))
             if not target or "\0" in target:
                 raise ContentInvalid(f"the link {shown(item.path.name)} has no valid target. Add the folder again")
@@ -331,12 +331,12 @@ def _differs(top: Path, path: Path, why: str) -> TargetDiffers:
     return error
 
 
-def kind_of(cid: Cid, get: Get) -> Kind:
+def kind_of(cid: Cid, get: Get) -> NodeKind:
     """Whether content is a file, a folder or a link."""
-    return Kind.FILE if cid.codec == RAW else read_node(cid, get(cid)).kind
+    return NodeKind.FILE if cid.codec == RAW else read_node(cid, get(cid)).kind
 
 
-def entries(folder: Cid, get: Get) -> Iterator[Link]:
+def entries(folder: Cid, get: Get) -> Iterator[DagLink]:
     """The entries of a folder. Raises `ContentInvalid`."""
     walk = FolderWalk(folder)
     while (wanted := walk.wanted) is not None:

@@ -15,9 +15,9 @@ from ..messaging._port import Port
 from ._access import wider_access
 from ._add import Addition, add, add_stream, address_of, in_own_thread, name_of, pin
 from ._attestation import attester_of, folders_of, origin_of
-from ._backend import Station, check_readers
+from ._backend import ContentBackend, check_readers
 from ._cid import Buffer, Cid, parse_path
-from ._download import Getting, leased
+from ._download import BlockLoader, leased
 from ._folder_listing import Entry, entries, inner
 from ._links import Links, Selection
 from ._reader import Reader
@@ -44,7 +44,7 @@ class Content:
 
     __slots__ = ("_port", "_station")
 
-    def __init__(self, station: Station, port: Port) -> None:
+    def __init__(self, station: ContentBackend, port: Port) -> None:
         self._station = station
         self._port = port
 
@@ -236,15 +236,18 @@ class Content:
             return await entries(root, got.block)
 
     @asynccontextmanager
-    async def _getting(self, text: str, progress: Progress | None = None) -> AsyncGenerator[tuple[Getting, Cid]]:
+    async def _getting(self, text: str, progress: Progress | None = None) -> AsyncGenerator[tuple[BlockLoader, Cid]]:
         root, names = parse_path(text)
         async with AsyncExitStack() as stack:
             if names:  # nothing else of the folder is needed
                 await stack.enter_async_context(leased(self._station, root))
-                async with aclosing(Getting(self._station, self._port, root, None)) as folder:
+                async with aclosing(BlockLoader(self._station, self._port, root, None)) as folder:
                     root = await inner(root, names, folder.block)
             await stack.enter_async_context(leased(self._station, root))
-            yield await stack.enter_async_context(aclosing(Getting(self._station, self._port, root, progress))), root
+            yield (
+                await stack.enter_async_context(aclosing(BlockLoader(self._station, self._port, root, progress))),
+                root,
+            )
 
     async def _own_address(self, text: str) -> Cid:
         """The address of a file or folder, which may be named by a path."""

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Self
 
 from ._cid import Buffer
-from ._file_lock import POLL_S, FileLock, try_lock_file, try_lock_folder
+from ._file_lock import POLL_S, HeldLock, try_lock_file, try_lock_folder
 
 LOCK, PART = ".agentbus-lock", ".agentbus-part"
 TEMPORARY = re.compile(r"\..*\.[0-9a-f]{8}\.agentbus-(lock|part)", re.DOTALL)
@@ -150,7 +150,7 @@ def locked(path: Path, waiting: Callable[[], object]) -> Generator[None]:
     yield
 
 
-def _lock_beside(file: Path) -> FileLock | None:
+def _lock_beside(file: Path) -> HeldLock | None:
     lock = try_lock_file(file)
     if lock is not None and lock.found:
         stem = file.name.removesuffix(LOCK)
@@ -289,7 +289,7 @@ def _sync(paths: Sequence[Path]) -> None:
             os.close(descriptor)
 
 
-class _Handler:
+class _SigtermHandler:
     """The handler, and the writers that it stops."""
 
     def __init__(self) -> None:
@@ -329,12 +329,12 @@ def stop_on_sigterm(stop: threading.Event) -> Generator[None]:
                 signal.raise_signal(signal.SIGTERM)
 
 
-def _install() -> _Handler | None:
+def _install() -> _SigtermHandler | None:
     current = signal.getsignal(signal.SIGTERM)
-    if isinstance(current, _Handler) and current.process == os.getpid():
+    if isinstance(current, _SigtermHandler) and current.process == os.getpid():
         return current
-    if current != signal.SIG_DFL and not isinstance(current, _Handler):
+    if current != signal.SIG_DFL and not isinstance(current, _SigtermHandler):
         return None
-    handler = _Handler()
+    handler = _SigtermHandler()
     signal.signal(signal.SIGTERM, handler)
     return handler

@@ -14,7 +14,7 @@ class _Entry:
         self.sent = sent
 
 
-class Dissemination:
+class GossipQueue:
     """The words that this node passes on: the last one about each name. Words that were sent least go first, and newer
     ones before older ones.
 

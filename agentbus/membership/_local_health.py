@@ -5,7 +5,7 @@ from __future__ import annotations
 from ._config import MembershipConfig
 
 
-class Awareness:
+class LocalHealth:
     """The local health multiplier: 0 when all is well, up to `limit`.
 
     It grows when answers that should have come did not, or when others suspect this node; each answered probe
@@ -31,7 +31,7 @@ class Awareness:
         self.factor = min(max(self.factor + delta, 1), self.limit + 1)
 
 
-class Freeze:
+class PauseDetector:
     """Whether verdicts are frozen.
 
     Each of `late`, `proof` and `link` returns the seconds by which running suspicions are to be put off.

@@ -34,9 +34,9 @@ from math import inf
 
 from .. import _late as late
 from ._config import MembershipConfig
-from ._member_states import Beliefs
+from ._member_states import MemberStates
 from ._model import AgentEntry, Broadcast, Describe, Effect, Event, Link, Packet, PacketKind, Send, Word
-from ._probing import Probing, Relays
+from ._probing import IndirectProbes, Prober
 
 MAX_FAREWELLS = 256
 """Members that a node which leaves says good-bye to itself: from itself it needs no second voice."""
@@ -69,14 +69,14 @@ class Swim:
         self.name = name
         self.epoch = epoch
         self.config = config
-        self.beliefs = Beliefs(name, epoch, agents, config, rng, now)
+        self.beliefs = MemberStates(name, epoch, agents, config, rng, now)
         self._members = self.beliefs.members
         self._rng = rng
         self.started = False
         self._told = False  # somebody has told us all that it knows
         self._untold = 0  # joins that nobody has answered
-        self._probing = Probing(self.beliefs, config, now)
-        self._relays = Relays(self.beliefs, self._probing, config)
+        self._probing = Prober(self.beliefs, config, now)
+        self._relays = IndirectProbes(self.beliefs, self._probing, config)
         self._gossip_at = inf
         self._gossiped = -inf
         self._introduce_at = now

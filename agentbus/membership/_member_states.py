@@ -13,9 +13,9 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from ._config import MembershipConfig
-from ._gossip_queue import Dissemination
-from ._local_health import Awareness, Freeze
-from ._member_table import Member, Members
+from ._gossip_queue import GossipQueue
+from ._local_health import LocalHealth, PauseDetector
+from ._member_table import MemberRecord, MemberTable
 from ._model import AgentEntry, ChangeKind, Effect, Notify, Packet, PacketKind, Send, State, Word
 from ._suspicion_timeout import Suspicion, retransmissions
 
@@ -26,7 +26,7 @@ MAX_URGENT = 256
 """Members that may wait to be probed out of turn."""
 
 
-class Beliefs:
+class MemberStates:
     """The beliefs of one node.
 
     Args:
@@ -50,16 +50,16 @@ class Beliefs:
     ) -> None:
         self.name = name
         self.own = Word(state=State.ALIVE, node=name, epoch=epoch, life=epoch, incarnation=0, agents=agents)
-        self.members = Members(rng, config.reclaim_s)
-        self.news = Dissemination()
-        self.awareness = Awareness(config.max_health if config.local_health else 0)
-        self.freeze = Freeze(config, now)
+        self.members = MemberTable(rng, config.reclaim_s)
+        self.news = GossipQueue()
+        self.awareness = LocalHealth(config.max_health if config.local_health else 0)
+        self.freeze = PauseDetector(config, now)
         self.urgent: deque[str] = deque(maxlen=MAX_URGENT)
         self.out: list[Effect] = []
         self.over = False
         self._config = config
         self._met: float | None = None  # when somebody else was first heard
-        self._expiries: list[tuple[float, int, Member, Suspicion]] = []
+        self._expiries: list[tuple[float, int, MemberRecord, Suspicion]] = []
         self._numbers = count()
 
     @property
@@ -151,7 +151,7 @@ class Beliefs:
                     member.farewell = word
                 self._look_into(member, word)
 
-    def _is_believed(self, member: Member, source: str) -> bool:
+    def _is_believed(self, member: MemberRecord, source: str) -> bool:
         """Whether enough nodes have said that it is suspected or dead."""
         member.voices.add(source)
         return len(member.voices) >= min(self._config.voices, self.size - 1)
@@ -173,7 +173,7 @@ class Beliefs:
             kind = ChangeKind.JOINED if buried is None else ChangeKind.REJOINED
             self._notify(kind, member, "it has described itself")
 
-    def _revive(self, member: Member, word: Word, now: float) -> None:
+    def _revive(self, member: MemberRecord, word: Word, now: float) -> None:
         before, agents, dead = member.word, member.agents, member.dead
         reborn = before.epoch != word.epoch
         if reborn and not dead:
@@ -187,7 +187,7 @@ class Beliefs:
         if agents != word.agents and not (dead or reborn):
             self._notify(ChangeKind.CHANGED, member, "it has described itself")
 
-    def _suspect(self, member: Member, word: Word, now: float) -> None:
+    def _suspect(self, member: MemberRecord, word: Word, now: float) -> None:
         if member.dead or member.word.epoch != word.epoch:
             return  # its own word, which makes that possible, will come
         by_name = self.members.by_name
@@ -203,12 +203,12 @@ class Beliefs:
         else:
             self._begin_suspicion(member, word, accusers, now)
 
-    def _look_into(self, member: Member, word: Word) -> None:
+    def _look_into(self, member: MemberRecord, word: Word) -> None:
         if member.name not in self.urgent:
             self.urgent.append(member.name)
             self._tell(member.name, word)
 
-    def _die(self, member: Member, word: Word, now: float, reason: str) -> None:
+    def _die(self, member: MemberRecord, word: Word, now: float, reason: str) -> None:
         dead = member.dead
         self.members.believe(member, word, now)
         self.news.put(word)
@@ -218,7 +218,7 @@ class Beliefs:
 
     # -- accusing --------------------------------------------------------------------------------------------------
 
-    def accuse(self, member: Member, now: float) -> None:
+    def accuse(self, member: MemberRecord, now: float) -> None:
         """Accuses a member that did not answer this node."""
         word, farewell = member.word, member.farewell
         # It was said to have left, and its silence confirms that: no time to refute is needed.
@@ -240,7 +240,7 @@ class Beliefs:
         if self._config.buddy:
             self._tell(member.name, member.word)
 
-    def _begin_suspicion(self, member: Member, word: Word, accusers: Iterable[str], now: float) -> None:
+    def _begin_suspicion(self, member: MemberRecord, word: Word, accusers: Iterable[str], now: float) -> None:
         known = member.suspicion is not None
         shortest_s = self._config.shortest_s(self.size)
         enough = min(self._config.confirmations, self.size - 2) if self._config.confirm else 0
@@ -257,7 +257,7 @@ class Beliefs:
         if not known:
             self._notify(ChangeKind.SUSPECTED, member, f"it did not answer {', '.join(word.by)}")
 
-    def _confirm(self, member: Member, accusers: Iterable[str]) -> bool:
+    def _confirm(self, member: MemberRecord, accusers: Iterable[str]) -> bool:
         suspicion = member.suspicion
         if suspicion is None or not suspicion.confirm(accusers):
             return False
@@ -314,7 +314,7 @@ class Beliefs:
                 member.suspicion.postpone(seconds)
                 self._expect(member, member.suspicion)
 
-    def _expect(self, member: Member, suspicion: Suspicion) -> None:
+    def _expect(self, member: MemberRecord, suspicion: Suspicion) -> None:
         heapq.heappush(self._expiries, (suspicion.deadline, next(self._numbers), member, suspicion))
 
     # -- myself ----------------------------------------------------------------------------------------------------
@@ -372,5 +372,5 @@ class Beliefs:
     def _tell(self, node: str, word: Word) -> None:
         self.send(node, PacketKind.GOSSIP, 0, "", (word,))
 
-    def _notify(self, kind: ChangeKind, member: Member, reason: str) -> None:
+    def _notify(self, kind: ChangeKind, member: MemberRecord, reason: str) -> None:
         self.out.append(Notify(kind, member.word, member.agents, reason))

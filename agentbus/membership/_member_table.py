@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from ._model import AgentEntry, State, Word
-from ._probe_order import Ring
+from ._probe_order import ProbeOrder
 from ._suspicion_timeout import Suspicion
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ MAX_BURIED = 16_384
 """Forgotten members whose last word is kept, so that an older word does not bring them back."""
 
 
-class Member:
+class MemberRecord:
     """One other node, by this node's belief.
 
     Attributes:
@@ -50,7 +50,7 @@ class Member:
         return self.alive.agents if self.alive is not None else ()
 
 
-class Members:
+class MemberTable:
     """All other nodes.
 
     Args:
@@ -67,30 +67,30 @@ class Members:
     __slots__ = ("_buried", "_dead", "_reclaim_s", "by_name", "failed", "living", "suspected")
 
     def __init__(self, rng: Random, reclaim_s: float) -> None:
-        self.by_name: dict[str, Member] = {}
-        self.living = Ring(rng)
-        self.failed = Ring(rng)
+        self.by_name: dict[str, MemberRecord] = {}
+        self.living = ProbeOrder(rng)
+        self.failed = ProbeOrder(rng)
         self.suspected: set[str] = set()
         self._reclaim_s = reclaim_s
-        self._dead: deque[tuple[float, Member, Word]] = deque()
+        self._dead: deque[tuple[float, MemberRecord, Word]] = deque()
         self._buried: OrderedDict[str, Word] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self.by_name)
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[MemberRecord]:
         return iter(self.by_name.values())
 
-    def add(self, word: Word, now: float) -> Member:
+    def add(self, word: Word, now: float) -> MemberRecord:
         """A name that was not in the table, with its first word."""
-        member = self.by_name[word.node] = Member(word)
+        member = self.by_name[word.node] = MemberRecord(word)
         if word.state is State.ALIVE:
             self.living.add(member.name)
         else:
             self.believe(member, word, now)
         return member
 
-    def believe(self, member: Member, word: Word, now: float) -> None:
+    def believe(self, member: MemberRecord, word: Word, now: float) -> None:
         """Replaces the believed word about a member."""
         member.word = word
         if word.state is State.ALIVE:

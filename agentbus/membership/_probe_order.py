@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from random import Random
 
 
-class Ring:
+class ProbeOrder:
     """A set of names, drawn from.
 
     Args:

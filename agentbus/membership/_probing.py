@@ -7,8 +7,8 @@ from collections import deque
 from math import inf
 
 from ._config import MembershipConfig
-from ._member_states import Beliefs
-from ._member_table import Member
+from ._member_states import MemberStates
+from ._member_table import MemberRecord
 from ._model import PacketKind, State
 
 MAX_RELAYS = 1_024
@@ -23,7 +23,7 @@ class Probe:
 
     __slots__ = ("asked", "began", "ends", "nacks", "sequence", "stage", "target")
 
-    def __init__(self, target: Member, sequence: int, began: float, ends: float) -> None:
+    def __init__(self, target: MemberRecord, sequence: int, began: float, ends: float) -> None:
         self.target = target
         self.sequence = sequence
         self.began = began
@@ -33,7 +33,7 @@ class Probe:
         self.nacks: set[str] = set()
 
 
-class Probing:
+class Prober:
     """One node's probes.
 
     Args:
@@ -45,7 +45,7 @@ class Probing:
         at: when the next step is due.
     """
 
-    def __init__(self, beliefs: Beliefs, config: MembershipConfig, now: float) -> None:
+    def __init__(self, beliefs: MemberStates, config: MembershipConfig, now: float) -> None:
         self.at = inf
         self._beliefs = beliefs
         self._config = config
@@ -97,7 +97,7 @@ class Probing:
         self.at = now + config.timeout_s * factor
         self.ping(target, self._probe.sequence)
 
-    def _choose(self) -> Member | None:
+    def _choose(self) -> MemberRecord | None:
         members, urgent = self._beliefs.members, self._beliefs.urgent
         while urgent:
             name = urgent.popleft()
@@ -106,7 +106,7 @@ class Probing:
         chosen = members.living.turn() if self._config.probe_order == "round-robin" else members.living.pick()
         return None if chosen is None else members.by_name[chosen]
 
-    def ping(self, target: Member, sequence: int) -> None:
+    def ping(self, target: MemberRecord, sequence: int) -> None:
         """Pings; one that is suspected is told so (Lifeguard's buddy system)."""
         words = self._beliefs.take_news()
         if self._config.buddy and target.word.state is not State.ALIVE and target.word not in words:
@@ -182,7 +182,7 @@ class Probing:
         self._beliefs.postpone(self._beliefs.freeze.proof(sent, now, self.allowed_s))
 
 
-class Relays:
+class IndirectProbes:
     """The pings that this node makes for others.
 
     Args:
@@ -190,7 +190,7 @@ class Relays:
         config: the settings.
     """
 
-    def __init__(self, beliefs: Beliefs, probing: Probing, config: MembershipConfig) -> None:
+    def __init__(self, beliefs: MemberStates, probing: Prober, config: MembershipConfig) -> None:
         self._beliefs = beliefs
         self._probing = probing
         self._config = config

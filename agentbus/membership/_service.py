@@ -28,8 +28,8 @@ from ..peers import Peer, PeerId, PeerView
 from ._codec import Gossip, Join, MembersReply, MembersRequest, decode, decode_join, encode, encode_join, encode_members
 from ._config import MembershipConfig, lan
 from ._machine import Swim
-from ._member_states import Beliefs
-from ._member_table import Member
+from ._member_states import MemberStates
+from ._member_table import MemberRecord
 from ._model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send, Word
 
 PATIENCE_S = 0.1
@@ -250,13 +250,13 @@ class MembershipView:
 
     def __init__(self, local: PeerView) -> None:
         self.local = local
-        self._beliefs: Beliefs | None = None
+        self._beliefs: MemberStates | None = None
         self._others: list[Peer] | None = None
         self._best: dict[str, Peer] = {}
         self._own: Sequence[Peer] = ()
         self._alive: tuple[Peer, ...] | None = None
 
-    def show(self, beliefs: Beliefs) -> None:
+    def show(self, beliefs: MemberStates) -> None:
         """Replaces the beliefs to show."""
         self._beliefs = beliefs
         self.changed()
@@ -297,7 +297,7 @@ def _place(peer: Peer) -> tuple[str, int]:
     return peer.id.name, peer.id.epoch
 
 
-def _peers(member: Member) -> list[Peer]:
+def _peers(member: MemberRecord) -> list[Peer]:
     return [
         Peer(id=PeerId(agent.name, member.word.epoch), node=member.name, answers=agent.answers, tags=agent.tags)
         for agent in member.agents

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
-from ..content._large_messages import ContentCarrier
-from ..content._lazy_service import Door
+from ..content._large_messages import LargeMessageStore
+from ..content._lazy_service import LazyContentService
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
@@ -53,7 +53,7 @@ class NodeConnection:
     streams: DurableStreams
     stream_watch: StreamMonitor
     routes: SharedSubscriptions
-    content_door: Door
+    content_door: LazyContentService
 
     def __init__(
         self,
@@ -117,8 +117,8 @@ class NodeConnection:
         bus, identity = self.bus, self._identity
         bus.open()
         answers = identity is None or identity.hears_all
-        self.content_door = Door(bus, self.port, self._content_folder, key_holders, answers=answers)
-        carrier = ContentCarrier(self.port, self.content_door.station, self.streams)
+        self.content_door = LazyContentService(bus, self.port, self._content_folder, key_holders, answers=answers)
+        carrier = LargeMessageStore(self.port, self.content_door.station, self.streams)
         bus.departures = LargeMessageSender(carrier, bus.loop)
         bus.arrivals = LargeMessageReceiver(carrier, self.port)
         bus.on_lost = self.reporting.lost

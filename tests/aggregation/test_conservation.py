@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.aggregation import Aggregation, AggregationConfig, Relative, Summary
-from agentbus.aggregation._mass_accounting import Ledger
+from agentbus.aggregation._mass_accounting import MassAccounts
 from agentbus.aggregation._model import Contribute, Effect, Key, Peers, Withdraw
 
 Mode = Literal["push-pull", "push-sum"]
@@ -60,7 +60,7 @@ class Chaos:
         raise AssertionError("it does not settle")
 
 
-def balance(ledger: Ledger) -> dict[Key, float]:
+def balance(ledger: MassAccounts) -> dict[Key, float]:
     """What a node should hold."""
     parts = [(ledger.own, 1.0)]
     for link in ledger.links.values():
@@ -139,16 +139,16 @@ def test_mass_is_conserved_whatever_happens(mode: Mode, steps: list[tuple[str, i
 
 
 def test_a_ledger_that_forgets_a_gift_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    def forget(self: Ledger, link: Any, gift: Mapping[Key, float]) -> None:
+    def forget(self: MassAccounts, link: Any, gift: Mapping[Key, float]) -> None:
         for key, value in gift.items():
             self.held[key] = self.held.get(key, 0.0) - value
 
-    monkeypatch.setattr(Ledger, "give", forget)
+    monkeypatch.setattr(MassAccounts, "give", forget)
     chaos = Chaos("push-sum")
     chaos.settle()
     machines = chaos.machines.values()
     assert not same(added(machine.held for machine in machines), added(machine.own for machine in machines))
 
 
-def _ledger(machine: Aggregation) -> Ledger:
+def _ledger(machine: Aggregation) -> MassAccounts:
     return machine._ledger  # pyright: ignore[reportPrivateUsage]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from agentbus.content._cid import DAG_PB, Buffer, Cid, cid_of, verify, write_number
-from agentbus.content._dag import Kind
+from agentbus.content._dag import NodeKind
 from agentbus.content._file_dag import FileWalk
 
 
@@ -44,6 +44,6 @@ def link(cid: Cid, name: str = "", size: int = 1) -> bytes:
     return field(2, field(1, cid.to_bytes()) + field(2, name.encode()) + field(3, size))
 
 
-def unixfs(kind: Kind, *more: bytes) -> bytes:
+def unixfs(kind: NodeKind, *more: bytes) -> bytes:
     """What a node says of itself."""
     return field(1, field(1, kind) + b"".join(more))

@@ -6,11 +6,11 @@ from __future__ import annotations
 import pytest
 
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content._dag import Link
+from agentbus.content._dag import DagLink
 from agentbus.content._file_dag import CHUNK, FileBuilder, ignore
 from agentbus.content._folder_dag import build_folder, build_symlink
 
-EMPTY = Link("", 0, cid_of(RAW, b""))
+EMPTY = DagLink("", 0, cid_of(RAW, b""))
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def folder(*names: str) -> tuple[str, int]:
 def test_folders_have_the_addresses_of_ipfs() -> None:
     assert folder() == ("bafybeiczsscdsbs7ffqz55asqdf3smv6klcw3gofszvwlyarci47bgf354", 4)
     texts = ["photo", "Übung", "U\u0308bung", "файл", "文件", "👩‍🚀"]
-    links = [Link(text, len(text.encode()), cid_of(RAW, text.encode())) for text in texts]
+    links = [DagLink(text, len(text.encode()), cid_of(RAW, text.encode())) for text in texts]
     link = build_folder(links, ignore)
     assert (str(link.cid), link.size) == ("bafybeiauqa3c6zhllxeak7hbdwurgetdw734bqhhhseb7mjrngnmw75ioy", 354)
     assert build_folder(reversed(links), ignore) == link

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.content._cid import DAG_PB, MAX_BLOCK, RAW, Cid, cid_of
-from agentbus.content._dag import Kind, Link, Node, decode_node, encode_node, links
+from agentbus.content._dag import DagLink, DagNode, NodeKind, decode_node, encode_node, links
 from agentbus.errors import ContentInvalid
 
 from .blocks import field, link, unixfs
@@ -21,9 +21,11 @@ CIDS = st.builds(Cid, st.sampled_from([RAW, DAG_PB]), st.binary(min_size=32, max
 NAMES = st.text(st.characters(codec="utf-8"), max_size=20)
 
 
-@given(st.lists(st.builds(Link, NAMES, SIZES, CIDS), max_size=5), st.sampled_from([Kind.FOLDER, Kind.SYMLINK]))
-def test_a_node_is_read_as_it_was_written(found: list[Link], kind: Kind) -> None:
-    node = Node(kind, tuple(sorted(found, key=lambda link: link.name.encode())), b"target")
+@given(
+    st.lists(st.builds(DagLink, NAMES, SIZES, CIDS), max_size=5), st.sampled_from([NodeKind.FOLDER, NodeKind.SYMLINK])
+)
+def test_a_node_is_read_as_it_was_written(found: list[DagLink], kind: NodeKind) -> None:
+    node = DagNode(kind, tuple(sorted(found, key=lambda link: link.name.encode())), b"target")
     data = encode_node(node)
     assert decode_node(data) == node
     assert links(cid_of(DAG_PB, data), data) == node.links
@@ -33,22 +35,22 @@ def test_a_node_is_read_as_it_was_written(found: list[Link], kind: Kind) -> None
 def test_the_size_of_a_file_is_that_of_its_pieces() -> None:
     sizes = (field(4, 5), field(4, 7))
     two = link(EMPTY) + link(EMPTY)
-    assert decode_node(two + unixfs(Kind.FILE, field(2, b"abc"), *sizes)).size == 15
-    assert decode_node(two + unixfs(Kind.FILE, field(3, 12), field(4, b"\x05\x07"))).sizes == (5, 7)
-    assert decode_node(unixfs(Kind.FILE, field(7, 0o600), field(8, field(1, 99)))).size == 0
+    assert decode_node(two + unixfs(NodeKind.FILE, field(2, b"abc"), *sizes)).size == 15
+    assert decode_node(two + unixfs(NodeKind.FILE, field(3, 12), field(4, b"\x05\x07"))).sizes == (5, 7)
+    assert decode_node(unixfs(NodeKind.FILE, field(7, 0o600), field(8, field(1, 99)))).size == 0
 
 
 def test_a_link_is_read_whole_in_any_order_or_not_at_all() -> None:
     address, name, size = field(1, EMPTY.to_bytes()), field(2, b"cat.jpg"), field(3, 300)
     old = field(1, b"\x12\x20" + EMPTY.digest)
     for fields in (address + name + size, size + name + address, name + address + size):
-        assert decode_node(field(2, fields) + unixfs(Kind.FOLDER)).links == (Link("cat.jpg", 300, EMPTY),)
-    assert decode_node(field(2, address) + unixfs(Kind.FOLDER)).links == (Link("", 0, EMPTY),)
-    assert decode_node(field(2, old + name + size) + unixfs(Kind.FOLDER)).links[0].cid == Cid(DAG_PB, EMPTY.digest)
+        assert decode_node(field(2, fields) + unixfs(NodeKind.FOLDER)).links == (DagLink("cat.jpg", 300, EMPTY),)
+    assert decode_node(field(2, address) + unixfs(NodeKind.FOLDER)).links == (DagLink("", 0, EMPTY),)
+    assert decode_node(field(2, old + name + size) + unixfs(NodeKind.FOLDER)).links[0].cid == Cid(DAG_PB, EMPTY.digest)
     whole = address + name + size
     for length in {*range(len(whole))} - {len(address), len(address + name)}:
         with pytest.raises(ContentInvalid):
-            decode_node(field(2, whole[:length]) + unixfs(Kind.FOLDER))
+            decode_node(field(2, whole[:length]) + unixfs(NodeKind.FOLDER))
 
 
 @pytest.mark.parametrize(
@@ -58,16 +60,16 @@ def test_a_link_is_read_whole_in_any_order_or_not_at_all() -> None:
         (b"hello world\n", "a field of type 0|field|cut short"),
         (field(1, b"") + field(1, b""), "field 1"),
         (field(3, 5), "field 3"),
-        (unixfs(Kind.FILE)[:-1], "a field longer than the block"),
+        (unixfs(NodeKind.FILE)[:-1], "a field longer than the block"),
         (field(1, field(1, 9)), "kind 9"),
         (b"\x0a\xff\xff\xff\xff\xff\xff\xff\x7f", "a field longer than the block"),
         (b"\xff" * 20, "more than 63 bits"),
-        (field(2, b"") + unixfs(Kind.FOLDER), "a link without an address"),
-        (field(2, field(1, EMPTY.to_bytes() + b"x")) + unixfs(Kind.FOLDER), "more behind it"),
-        (field(2, field(1, EMPTY.to_bytes()) + field(2, b"\xff")) + unixfs(Kind.FOLDER), "no Unicode text"),
-        (link(EMPTY) + unixfs(Kind.FILE), "a file whose size is not that of its pieces"),
-        (link(EMPTY) + unixfs(Kind.FILE, field(3, 9), field(4, 8)), "a file whose size is not that of its pieces"),
-        (unixfs(Kind.FILE, field(4, 8)), "more sizes than links"),
+        (field(2, b"") + unixfs(NodeKind.FOLDER), "a link without an address"),
+        (field(2, field(1, EMPTY.to_bytes() + b"x")) + unixfs(NodeKind.FOLDER), "more behind it"),
+        (field(2, field(1, EMPTY.to_bytes()) + field(2, b"\xff")) + unixfs(NodeKind.FOLDER), "no Unicode text"),
+        (link(EMPTY) + unixfs(NodeKind.FILE), "a file whose size is not that of its pieces"),
+        (link(EMPTY) + unixfs(NodeKind.FILE, field(3, 9), field(4, 8)), "a file whose size is not that of its pieces"),
+        (unixfs(NodeKind.FILE, field(4, 8)), "more sizes than links"),
     ],
 )
 def test_what_is_no_node_says_why(data: bytes, says: str) -> None:
@@ -77,7 +79,7 @@ def test_what_is_no_node_says_why(data: bytes, says: str) -> None:
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_a_node_or_a_typed_error(data: bytes) -> None:
-    for tried in (data, unixfs(Kind.FILE, data), field(2, data) + unixfs(Kind.FOLDER)):
+    for tried in (data, unixfs(NodeKind.FILE, data), field(2, data) + unixfs(NodeKind.FOLDER)):
         with suppress(ContentInvalid):
             decode_node(tried)
 
@@ -86,9 +88,9 @@ def test_any_bytes_are_a_node_or_a_typed_error(data: bytes) -> None:
     "data",
     [
         bytes(MAX_BLOCK + 1),
-        unixfs(Kind.FILE, field(4, bytes(MAX_BLOCK - 100))),
-        unixfs(Kind.FILE, b"\x20\x00" * (MAX_BLOCK // 2 - 100)),
-        unixfs(Kind.FILE, *(field(number, 1) for number in range(5, 200_000))),
+        unixfs(NodeKind.FILE, field(4, bytes(MAX_BLOCK - 100))),
+        unixfs(NodeKind.FILE, b"\x20\x00" * (MAX_BLOCK // 2 - 100)),
+        unixfs(NodeKind.FILE, *(field(number, 1) for number in range(5, 200_000))),
     ],
     ids=["large", "packed sizes", "sizes", "fields"],
 )
@@ -104,4 +106,4 @@ def test_a_block_that_would_grow_in_memory_is_refused(data: bytes) -> None:
 
 def test_a_name_that_is_no_text_is_to_be_renamed() -> None:
     with pytest.raises(ContentInvalid, match=r"'caf\\udce9' is no Unicode text: rename it"):
-        encode_node(Node(Kind.FOLDER, (Link("caf\udce9", 1, EMPTY),)))
+        encode_node(DagNode(NodeKind.FOLDER, (DagLink("caf\udce9", 1, EMPTY),)))

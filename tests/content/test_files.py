@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from agentbus.content import _file_dag as files
 from agentbus.content._cid import RAW, Cid, cid_of
-from agentbus.content._dag import Kind
+from agentbus.content._dag import NodeKind
 from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk
 from agentbus.errors import ContentInvalid
 
@@ -67,8 +67,8 @@ def test_a_piece_can_not_follow_a_broken_one() -> None:
 
 def test_pieces_of_older_programs_are_read() -> None:
     blocks = Blocks()
-    leaves = [blocks.node(unixfs(Kind.FILE, field(2, text), field(3, 3))) for text in (b"abc", b"def")]
-    root = blocks.node(b"".join(map(link, leaves)) + unixfs(Kind.FILE, field(3, 6), field(4, 3), field(4, 3)))
+    leaves = [blocks.node(unixfs(NodeKind.FILE, field(2, text), field(3, 3))) for text in (b"abc", b"def")]
+    root = blocks.node(b"".join(map(link, leaves)) + unixfs(NodeKind.FILE, field(3, 6), field(4, 3), field(4, 3)))
     assert blocks.read(root) == b"abcdef"
     assert blocks.read(root, 2, 4) == b"cd"
 
@@ -76,13 +76,13 @@ def test_pieces_of_older_programs_are_read() -> None:
 def test_a_folder_is_no_file() -> None:
     blocks = Blocks()
     with pytest.raises(ContentInvalid, match="is a folder, not a file: list it"):
-        blocks.read(blocks.node(unixfs(Kind.FOLDER)))
+        blocks.read(blocks.node(unixfs(NodeKind.FOLDER)))
 
 
 def chain(blocks: Blocks, leaf: Cid, links: int, depth: int, size: int) -> Cid:
     """Nodes above one another, each with so many links to the next."""
     for _ in range(depth):
-        leaf = blocks.node(link(leaf) * links + unixfs(Kind.FILE, field(4, size) * links))
+        leaf = blocks.node(link(leaf) * links + unixfs(NodeKind.FILE, field(4, size) * links))
         size *= links
     return leaf
 

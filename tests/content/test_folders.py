@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from agentbus.content import _folder_dag as folders
 from agentbus.content._cid import DAG_PB, RAW, Cid, cid_of
-from agentbus.content._dag import Kind, Link, read_node
+from agentbus.content._dag import DagLink, NodeKind, read_node
 from agentbus.content._folder_dag import FolderWalk, build_folder, build_symlink, check_name, name_hash, read_folder
 from agentbus.errors import ContentInvalid
 
@@ -30,11 +30,11 @@ def test_the_hash_of_a_name_is_murmur3() -> None:
 @given(st.sets(NAMES.filter(lambda name: name not in {".", ".."}), max_size=50), st.booleans())
 def test_a_folder_lists_what_was_put_in(names: set[str], sharded: bool) -> None:
     blocks = Blocks()
-    entries = {Link(name, number, LEAF) for number, name in enumerate(names)}
+    entries = {DagLink(name, number, LEAF) for number, name in enumerate(names)}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(folders, "SPLIT", 0 if sharded else 1 << 20)
         root = build_folder(entries, blocks.write).cid
-    assert read_node(root, blocks[root]).kind == (Kind.SHARD if sharded else Kind.FOLDER)
+    assert read_node(root, blocks[root]).kind == (NodeKind.SHARD if sharded else NodeKind.FOLDER)
     assert set(read_folder(root, blocks.get_checked)) == entries
     for entry in entries:
         assert list(read_folder(root, blocks.get_checked, entry.name)) == [entry]
@@ -43,13 +43,13 @@ def test_a_folder_lists_what_was_put_in(names: set[str], sharded: bool) -> None:
 
 def test_one_entry_of_a_large_folder_needs_few_blocks() -> None:
     blocks = Blocks()
-    root = build_folder([Link(f"{number}", 0, LEAF) for number in range(8000)], blocks.write).cid
+    root = build_folder([DagLink(f"{number}", 0, LEAF) for number in range(8000)], blocks.write).cid
     walk, taken = FolderWalk(root, "4711"), 0
-    found: list[Link] = []
+    found: list[DagLink] = []
     while walk.wanted:
         found += walk.take(blocks[walk.wanted])
         taken += 1
-    assert found == [Link("4711", 0, LEAF)]
+    assert found == [DagLink("4711", 0, LEAF)]
     assert taken <= 3 < len(blocks)
 
 
@@ -57,12 +57,12 @@ def test_one_entry_of_a_large_folder_needs_few_blocks() -> None:
 def test_an_entry_that_leads_out_of_its_folder_is_refused(name: str) -> None:
     blocks = Blocks()
     with pytest.raises(ContentInvalid, match="no name of a file here: rename it"):
-        build_folder([Link(name, 0, LEAF)], blocks.write)
-    root = blocks.node(link(LEAF, name) + unixfs(Kind.FOLDER))
+        build_folder([DagLink(name, 0, LEAF)], blocks.write)
+    root = blocks.node(link(LEAF, name) + unixfs(NodeKind.FOLDER))
     with pytest.raises(ContentInvalid, match="no name of a file here"):
         list(read_folder(root, blocks.get_checked))
     if name:
-        root = blocks.node(link(LEAF, f"{name_hash(name) >> 56:02X}{name}") + unixfs(Kind.SHARD, *SHARD))
+        root = blocks.node(link(LEAF, f"{name_hash(name) >> 56:02X}{name}") + unixfs(NodeKind.SHARD, *SHARD))
         with pytest.raises(ContentInvalid, match="no name of a file here"):
             list(read_folder(root, blocks.get_checked))
 
@@ -77,15 +77,15 @@ def test_names_that_windows_takes_for_others_are_refused_there_alone(name: str) 
 def test_two_entries_of_one_name_are_refused() -> None:
     blocks = Blocks()
     with pytest.raises(ContentInvalid, match="two entries of one name"):
-        build_folder([Link("a", 0, LEAF), Link("a", 1, LEAF)], blocks.write)
+        build_folder([DagLink("a", 0, LEAF), DagLink("a", 1, LEAF)], blocks.write)
     with pytest.raises(ContentInvalid, match="two entries of one name"):
-        list(read_folder(blocks.node(link(LEAF, "a") * 2 + unixfs(Kind.FOLDER)), blocks.get_checked))
+        list(read_folder(blocks.node(link(LEAF, "a") * 2 + unixfs(NodeKind.FOLDER)), blocks.get_checked))
 
 
 def shard(blocks: Blocks, below: Cid, name: str = "") -> Cid:
     """A shard of which all places lead to one block."""
     links = b"".join(link(below, f"{place:02X}{name}") for place in range(256))
-    return blocks.node(links + unixfs(Kind.SHARD, *SHARD))
+    return blocks.node(links + unixfs(NodeKind.SHARD, *SHARD))
 
 
 def test_a_few_shards_that_stand_for_endless_entries_are_refused() -> None:
@@ -95,7 +95,7 @@ def test_a_few_shards_that_stand_for_endless_entries_are_refused() -> None:
         root = shard(blocks, root)
     with pytest.raises(ContentInvalid, match="'a' in the wrong place"):
         list(read_folder(root, blocks.get_checked))
-    root = blocks.node(unixfs(Kind.SHARD, *SHARD))
+    root = blocks.node(unixfs(NodeKind.SHARD, *SHARD))
     assert list(read_folder(root, blocks.get_checked)) == []
     with pytest.raises(ContentInvalid, match="two entries in one place, or none"):
         list(read_folder(shard(blocks, root), blocks.get_checked))
@@ -108,11 +108,11 @@ def test_a_few_shards_that_stand_for_endless_entries_are_refused() -> None:
 @pytest.mark.parametrize(
     ("data", "says"),
     [
-        (unixfs(Kind.FILE), "is a file, not a folder"),
-        (unixfs(Kind.SHARD), "in a way that no program makes"),
-        (unixfs(Kind.SHARD, field(5, 0x22), field(6, 2**60)), "in a way that no program makes"),
-        (link(LEAF, "xyz") + unixfs(Kind.SHARD, *SHARD), "an entry without a place"),
-        (link(LEAF, "A") + unixfs(Kind.SHARD, *SHARD), "an entry without a place"),
+        (unixfs(NodeKind.FILE), "is a file, not a folder"),
+        (unixfs(NodeKind.SHARD), "in a way that no program makes"),
+        (unixfs(NodeKind.SHARD, field(5, 0x22), field(6, 2**60)), "in a way that no program makes"),
+        (link(LEAF, "xyz") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a place"),
+        (link(LEAF, "A") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a place"),
     ],
 )
 def test_what_is_no_folder_says_why(data: bytes, says: str) -> None:
@@ -122,7 +122,7 @@ def test_what_is_no_folder_says_why(data: bytes, says: str) -> None:
 
 
 def test_a_raw_piece_is_no_folder_whatever_its_bytes_say() -> None:
-    data = unixfs(Kind.FOLDER)
+    data = unixfs(NodeKind.FOLDER)
     with pytest.raises(ContentInvalid, match="not a folder"):
         FolderWalk(cid_of(RAW, data)).take(data)
 
@@ -131,4 +131,4 @@ def test_a_symlink_keeps_its_target() -> None:
     blocks = Blocks()
     cid = build_symlink("../Übung", blocks.write).cid
     node = read_node(cid, blocks[cid])
-    assert (cid.codec, node.kind, node.data.decode()) == (DAG_PB, Kind.SYMLINK, "../Übung")
+    assert (cid.codec, node.kind, node.data.decode()) == (DAG_PB, NodeKind.SYMLINK, "../Übung")

@@ -13,8 +13,8 @@ import pytest
 from agentbus import Node
 from agentbus.content._add import Addition, add
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content._dag import Kind, Link
-from agentbus.content._dag import Node as Block
+from agentbus.content._dag import DagLink, NodeKind
+from agentbus.content._dag import DagNode as Block
 from agentbus.content._file_dag import write_node
 from agentbus.content.store import Tree
 from agentbus.errors import ConfigurationError, ContentFailed, Unauthorized
@@ -175,11 +175,11 @@ async def test_a_file_that_only_looks_encrypted_is_read_as_it_is(tmp_path: Path)
     async with Node(URL, content=tmp_path) as node:
         parts = [b"not", b" a lock"]
         with Addition(node.content_door.station().store(), Tree(realm="default", pinned=True)) as addition:
-            links = tuple(Link("", len(part), cid_of(RAW, part)) for part in parts)
+            links = tuple(DagLink("", len(part), cid_of(RAW, part)) for part in parts)
             for link, part in zip(links, parts, strict=True):
                 addition.write(link.cid, part)
             sizes = tuple(map(len, parts))
-            cid = addition.finish(write_node(Block(Kind.FILE, links, size=sum(sizes), sizes=sizes), addition.write))
+            cid = addition.finish(write_node(Block(NodeKind.FILE, links, size=sum(sizes), sizes=sizes), addition.write))
         async with node.content.open(str(cid)) as file:
             assert await file.read() == b"not a lock"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.content._cid import Buffer, Cid
-from agentbus.content._dag import Kind, read_node
+from agentbus.content._dag import NodeKind, read_node
 from agentbus.content._file_dag import CHUNK, FileBuilder
 from agentbus.content._file_hashing import RUN, add_path, address
 from agentbus.content._folder_dag import read_folder
@@ -42,7 +42,7 @@ def test_a_folder_is_added_without_hidden_files_and_with_its_links(tmp_path: Pat
     root = add_path(tmp_path, blocks.write, selection=Selection(links="keep")).cid
     entries = {link.name: link.cid for link in read_folder(root, blocks.get_checked)}
     kinds = {name: read_node(cid, blocks[cid]).kind for name, cid in entries.items()}
-    assert kinds == {"empty": Kind.FOLDER, "file": Kind.RAW, "link": Kind.SYMLINK, "up": Kind.SYMLINK}
+    assert kinds == {"empty": NodeKind.FOLDER, "file": NodeKind.RAW, "link": NodeKind.SYMLINK, "up": NodeKind.SYMLINK}
     root = add_path(tmp_path, blocks.write, hidden=True).cid
     assert {link.name for link in read_folder(root, blocks.get_checked)} == {"empty", "file", ".git"}
 

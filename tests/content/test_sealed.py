@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.content._cid import RAW, Buffer, Cid, cid_of
-from agentbus.content._dag import Kind, Link, Node, read_node
+from agentbus.content._dag import DagLink, DagNode, NodeKind, read_node
 from agentbus.content._encrypted_files import SealedWalk, Sealer
 from agentbus.content._file_dag import CHUNK, FileBuilder, FileWalk, write_node
 from agentbus.errors import ContentInvalid
@@ -28,7 +28,7 @@ class Shelf(dict[Cid, bytes]):
     def sealer(self, key: bytes = KEY) -> Sealer:
         cid = cid_of(RAW, FIRST)
         self.write(cid, FIRST)
-        return Sealer(key, Link("", len(FIRST), cid), self.write)
+        return Sealer(key, DagLink("", len(FIRST), cid), self.write)
 
     def sealed(self, *parts: bytes) -> Cid:
         """Encrypts a file."""
@@ -61,7 +61,7 @@ class Shelf(dict[Cid, bytes]):
         for piece in pieces:
             body.add(piece)
         sizes = first.size, sum(map(len, pieces))
-        return write_node(Node(Kind.FILE, (first, body.finish()), size=sum(sizes), sizes=sizes), self.write).cid
+        return write_node(DagNode(NodeKind.FILE, (first, body.finish()), size=sum(sizes), sizes=sizes), self.write).cid
 
 
 @pytest.mark.parametrize("size", [0, 1, CHUNK - 49, CHUNK - 48, CHUNK - 47, CHUNK, 2 * CHUNK - 64, 2 * CHUNK - 63])

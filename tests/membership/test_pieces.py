@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError
 from agentbus.membership import MembershipConfig, lan, local, wan
-from agentbus.membership._gossip_queue import Dissemination
-from agentbus.membership._local_health import Awareness, Freeze
-from agentbus.membership._member_table import MAX_BURIED, Members
+from agentbus.membership._gossip_queue import GossipQueue
+from agentbus.membership._local_health import LocalHealth, PauseDetector
+from agentbus.membership._member_table import MAX_BURIED, MemberTable
 from agentbus.membership._model import AgentEntry, State, Word
-from agentbus.membership._probe_order import Ring
+from agentbus.membership._probe_order import ProbeOrder
 from agentbus.membership._suspicion_timeout import Suspicion, retransmissions
 from tests.membership.world import quick
 
@@ -29,7 +29,7 @@ def word(node: str = "a", state: State = State.ALIVE, *, incarnation: int = 0, b
 
 @given(st.integers(0, 2**32), st.lists(st.tuples(st.sampled_from("+-t"), st.integers(0, 9)), max_size=60))
 def test_a_ring_gives_nobody_a_second_turn_before_all_have_had_one(seed: int, steps: list[tuple[str, int]]) -> None:
-    ring = Ring(Random(seed))
+    ring = ProbeOrder(Random(seed))
     there: set[str] = set()
     had: set[str] = set()
     for step, number in steps:
@@ -58,7 +58,7 @@ def test_a_ring_gives_nobody_a_second_turn_before_all_have_had_one(seed: int, st
 
 @given(st.integers(0, 2**32), st.integers(0, 12), st.integers(0, 12), st.sets(st.integers(0, 12)))
 def test_a_sample_is_distinct_and_leaves_out_who_is_named(seed: int, size: int, count: int, but: set[int]) -> None:
-    ring = Ring(Random(seed))
+    ring = ProbeOrder(Random(seed))
     names = {f"n{number}" for number in range(size)}
     for name in sorted(names):
         ring.add(name)
@@ -109,14 +109,14 @@ def test_a_word_is_passed_on_a_logarithmic_number_of_times(members: int, times: 
 
 
 def test_a_word_is_sent_as_often_as_the_limit_says() -> None:
-    news = Dissemination()
+    news = GossipQueue()
     news.put(word())
     assert [len(news.take(1000, 3)) for _ in range(5)] == [1, 1, 1, 0, 0]
     assert len(news) == 0
 
 
 def test_a_later_word_of_a_node_takes_the_place_of_the_one_before() -> None:
-    news = Dissemination()
+    news = GossipQueue()
     news.put(word())
     later = word(incarnation=1)
     news.put(later)
@@ -124,7 +124,7 @@ def test_a_later_word_of_a_node_takes_the_place_of_the_one_before() -> None:
 
 
 def test_what_was_sent_least_goes_first_where_not_all_fit() -> None:
-    news = Dissemination()
+    news = GossipQueue()
     for name in "abcd":
         news.put(word(name))
     room = 2 * word().size
@@ -135,7 +135,7 @@ def test_what_was_sent_least_goes_first_where_not_all_fit() -> None:
 
 @given(st.lists(st.tuples(st.sampled_from("abcdef"), st.integers(0, 40)), max_size=30), st.integers(0, 400))
 def test_no_packet_is_larger_than_it_may_be(said: list[tuple[str, int]], room: int) -> None:
-    news = Dissemination()
+    news = GossipQueue()
     for incarnation, (name, size) in enumerate(said):
         agents = (AgentEntry(name="x" * size),) if size else ()
         news.put(Word(state=State.ALIVE, node=name, epoch=1, life=1, incarnation=incarnation, agents=agents))
@@ -147,13 +147,13 @@ def test_no_packet_is_larger_than_it_may_be(said: list[tuple[str, int]], room: i
 
 
 def test_the_health_score_stays_within_its_bounds() -> None:
-    awareness = Awareness(8)
+    awareness = LocalHealth(8)
     awareness.apply(-1)
     assert (awareness.score, awareness.factor) == (0, 1)
     awareness.apply(5)
     awareness.apply(5)
     assert (awareness.score, awareness.factor) == (8, 9)
-    off = Awareness(0)
+    off = LocalHealth(0)
     off.apply(5)
     assert off.factor == 1
 
@@ -162,7 +162,7 @@ def test_the_health_score_stays_within_its_bounds() -> None:
 
 
 def test_a_lag_freezes_and_is_added_to_suspicions() -> None:
-    freeze = Freeze(local(), 0.0)
+    freeze = PauseDetector(local(), 0.0)
     assert not freeze.frozen(10.0)
     assert freeze.late(10.0, 8.0) == pytest.approx(8.0 + local().settle_s)
     assert freeze.frozen(10.1)
@@ -170,14 +170,14 @@ def test_a_lag_freezes_and_is_added_to_suspicions() -> None:
 
 
 def test_lags_that_overlap_count_once() -> None:
-    freeze = Freeze(local(), 0.0)
+    freeze = PauseDetector(local(), 0.0)
     first = freeze.late(10.0, 1.0)
     second = freeze.late(10.1, 1.1)
     assert first + second == pytest.approx(1.0 + 0.1 + local().settle_s)
 
 
 def test_no_link_freezes_until_others_are_back_too() -> None:
-    freeze = Freeze(local(), 0.0)
+    freeze = PauseDetector(local(), 0.0)
     assert freeze.link(False, 5.0) == 0.0
     assert freeze.frozen(100.0)
     assert freeze.link(True, 15.0) == pytest.approx(15.0 + local().outage_settle_s)  # nothing was answered since 0
@@ -187,7 +187,7 @@ def test_no_link_freezes_until_others_are_back_too() -> None:
 
 
 def test_an_answer_after_a_long_silence_freezes() -> None:
-    freeze = Freeze(local(), 0.0)
+    freeze = PauseDetector(local(), 0.0)
     assert freeze.proof(0.3, 0.31, 0.4) == 0.0
     assert not freeze.frozen(0.31)
     assert freeze.doubtful(1.0, 0.4)
@@ -196,7 +196,7 @@ def test_an_answer_after_a_long_silence_freezes() -> None:
 
 
 def test_it_can_be_turned_off() -> None:
-    freeze = Freeze(quick(freeze=False), 0.0)
+    freeze = PauseDetector(quick(freeze=False), 0.0)
     assert freeze.late(10.0, 8.0) == freeze.proof(9.0, 10.0, 0.1) == 0.0
     assert not freeze.frozen(10.0)
     assert not freeze.doubtful(99.0, 0.1)
@@ -206,7 +206,7 @@ def test_it_can_be_turned_off() -> None:
 
 
 def test_the_dead_are_remembered_for_a_while_and_then_only_their_last_word() -> None:
-    members = Members(Random(0), 10.0)
+    members = MemberTable(Random(0), 10.0)
     member = members.add(word(), 0.0)
     failed = word(state=State.FAILED)
     members.believe(member, failed, 5.0)
@@ -219,7 +219,7 @@ def test_the_dead_are_remembered_for_a_while_and_then_only_their_last_word() -> 
 
 
 def test_one_that_is_back_is_not_reclaimed() -> None:
-    members = Members(Random(0), 10.0)
+    members = MemberTable(Random(0), 10.0)
     member = members.add(word(), 0.0)
     members.believe(member, word(state=State.FAILED), 5.0)
     members.believe(member, word(incarnation=1), 6.0)
@@ -228,7 +228,7 @@ def test_one_that_is_back_is_not_reclaimed() -> None:
 
 
 def test_the_memory_of_the_buried_has_a_limit() -> None:
-    members = Members(Random(0), 1.0)
+    members = MemberTable(Random(0), 1.0)
     for number in range(MAX_BURIED + 10):
         members.add(word(f"n{number}", State.LEFT), 0.0)
     members.reclaim(1.0)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from ...errors import ContentInvalid
 from .._access import holding
 from .._cid import RAW, Cid, shown
-from .._dag import Kind, Node, read_node
+from .._dag import DagNode, NodeKind, read_node
 from .._folder_dag import FolderWalk
 from ..store import BlockStore
-from ._request import Asked, Declined, Scope
+from ._request import GatewayRefusal, GatewayRequest, Scope
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -43,9 +43,9 @@ class PublicBlocks:
         return self._store.reading(cid)
 
     def root(self, cid: Cid) -> bytes:
-        """The block that a client names. Raises `Declined` if it can't be had."""
+        """The block that a client names. Raises `GatewayRefusal` if it can't be had."""
         if (block := self.get(cid)) is None:
-            raise Declined(404, f"no public content {cid} is here: its owner can add it with public=True")
+            raise GatewayRefusal(404, f"no public content {cid} is here: its owner can add it with public=True")
         return block
 
     def need(self, cid: Cid) -> bytes:
@@ -55,7 +55,7 @@ class PublicBlocks:
         return block
 
 
-class Found(NamedTuple):
+class ResolvedPath(NamedTuple):
     """What a request's path leads to."""
 
     passed: tuple[Cid, ...]
@@ -65,7 +65,7 @@ class Found(NamedTuple):
     """The bytes of a file that are wanted; None for all of it, or if it is no file."""
 
 
-def find(blocks: PublicBlocks, root: Cid, asked: Asked) -> Found:
+def find(blocks: PublicBlocks, root: Cid, asked: GatewayRequest) -> ResolvedPath:
     """Follows the path of a request.
 
     Raises:
@@ -79,9 +79,9 @@ def find(blocks: PublicBlocks, root: Cid, asked: Asked) -> Found:
             entry = _entry(blocks, last, name, passed)
             blocks.need(entry)
         except ContentInvalid as error:
-            raise Declined(404, f"no {shown(name)} in {shown(seen)}: {error}") from None
+            raise GatewayRefusal(404, f"no {shown(name)} in {shown(seen)}: {error}") from None
         last, seen = entry, f"{seen}/{name}"
-    return Found(tuple(passed), last, _span(blocks, last, *asked.span) if asked.span else None)
+    return ResolvedPath(tuple(passed), last, _span(blocks, last, *asked.span) if asked.span else None)
 
 
 def _entry(blocks: PublicBlocks, folder: Cid, name: str, passed: list[Cid]) -> Cid:
@@ -97,27 +97,27 @@ def _entry(blocks: PublicBlocks, folder: Cid, name: str, passed: list[Cid]) -> C
 def _span(blocks: PublicBlocks, cid: Cid, first: int, last: int | None) -> range | None:
     """The bytes from `first` to `last` that a file has; None if they are all, or it is no file."""
     node = _node(cid, blocks.need(cid))
-    if node.kind not in {Kind.FILE, Kind.RAW}:
+    if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
         return None
     size = node.size
     begin = first + size if first < 0 else first
     end = size if last is None else last + 1 + (size if last < 0 else 0)
     if begin > max(size - 1, 0) or end < min(size, 1):
-        raise Declined(
+        raise GatewayRefusal(
             400, f"none of these entity-bytes are in the file, which has {size:,}: ask for 0:{max(size - 1, 0)}"
         )
     span = range(max(begin, 0), min(end, size))
     return None if len(span) == size else span
 
 
-def _node(cid: Cid, block: bytes) -> Node:
+def _node(cid: Cid, block: bytes) -> DagNode:
     try:
         return read_node(cid, block)
     except ContentInvalid as error:
-        raise Declined(404, f"{cid} is neither a file nor a folder: {error}") from None
+        raise GatewayRefusal(404, f"{cid} is neither a file nor a folder: {error}") from None
 
 
-def walk(blocks: PublicBlocks, found: Found, scope: Scope, *, dups: bool) -> Iterator[tuple[Cid, bytes]]:
+def walk(blocks: PublicBlocks, found: ResolvedPath, scope: Scope, *, dups: bool) -> Iterator[tuple[Cid, bytes]]:
     """The blocks of an answer, parents before children and in the order of their links.
 
     Without `dups`, each block comes once for each CID version in which it is linked. A subtree that was seen whole is
@@ -126,7 +126,7 @@ def walk(blocks: PublicBlocks, found: Found, scope: Scope, *, dups: bool) -> Ite
     Raises:
         ContentInvalid: a block is missing, not public or damaged.
     """
-    with closing(_Noted()) as noted:
+    with closing(_VisitedBlocks()) as noted:
         for cid in found.passed:
             if dups or noted.first(cid, "sent"):
                 yield cid, blocks.need(cid)
@@ -146,14 +146,16 @@ def walk(blocks: PublicBlocks, found: Found, scope: Scope, *, dups: bool) -> Ite
                 raise ContentInvalid(f"{found.last} has nodes with more than {MOST_LEFT:,} links: add it anew")
 
 
-def _below(node: Node, span: range | None, *, whole: bool) -> list[tuple[Cid, range | None]]:
+def _below(node: DagNode, span: range | None, *, whole: bool) -> list[tuple[Cid, range | None]]:
     """The links of a node that an answer follows, each with the bytes that are wanted below it."""
     if whole:
         return [(link.cid, None) for link in node.links]
-    if node.kind == Kind.SHARD:  # the list of a large folder is in several blocks, whose links have a place for a name
+    if (
+        node.kind == NodeKind.SHARD
+    ):  # the list of a large folder is in several blocks, whose links have a place for a name
         digits = len(f"{node.fanout - 1:X}")
         return [(link.cid, None) for link in node.links if len(link.name) == digits]
-    if node.kind not in {Kind.FILE, Kind.RAW}:
+    if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
         return []
     if span is None:
         return [(link.cid, None) for link in node.links]
@@ -167,7 +169,7 @@ def _below(node: Node, span: range | None, *, whole: bool) -> list[tuple[Cid, ra
     return found
 
 
-class _Noted:
+class _VisitedBlocks:
     """Which blocks were met: the first ones in memory, all others in a temporary file. So an answer may have any
     length."""
 

@@ -26,7 +26,7 @@ VARIANTS = {"version": ("1",), "order": ("dfs", "unk"), "dups": ("y", "n")}
 Scope = Literal["block", "entity", "all"]
 
 
-class Declined(Exception):
+class GatewayRefusal(Exception):
     """A request that gets no content: the status of HTTP, and why."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -35,7 +35,7 @@ class Declined(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class GatewayRequest:
     """A request for content.
 
     Attributes:
@@ -59,7 +59,7 @@ class Asked:
     location: str = ""
 
 
-def read_request(target: str, accept: str = "") -> Asked:
+def read_request(target: str, accept: str = "") -> GatewayRequest:
     """Reads the target of a request, as it stands in its first line, and its `Accept` header.
 
     Raises:
@@ -69,21 +69,25 @@ def read_request(target: str, accept: str = "") -> Asked:
         url = urlsplit(quote(target, safe=printable, errors="surrogateescape"))  # some clients leave that to others
         query = {name: values[0] for name, values in parse_qs(url.query, max_num_fields=32).items()}
     except ValueError:
-        raise Declined(400, f"{shown(target)} is no address that can be read: write /ipfs/CID?format=raw") from None
+        raise GatewayRefusal(
+            400, f"{shown(target)} is no address that can be read: write /ipfs/CID?format=raw"
+        ) from None
     root, path = _content_path(url.path)
     form, variant = _form(query.get("format", ""), accept)
     if form == "raw" and path:
-        raise Declined(400, "a block has no path: ask for its own address, or for ?format=car")
+        raise GatewayRefusal(400, "a block has no path: ask for its own address, or for ?format=car")
     if form == "raw":
         location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form})}"
-        return Asked(root=root, filename=query.get("filename", ""), location=location)
+        return GatewayRequest(root=root, filename=query.get("filename", ""), location=location)
     variant |= {name: query[f"car-{name}"] for name in VARIANTS if f"car-{name}" in query}
     for name, value in variant.items():
         if value not in VARIANTS[name]:
-            raise Declined(400, f"no CAR with {name}={shown(value)}: this gateway has {' and '.join(VARIANTS[name])}")
+            raise GatewayRefusal(
+                400, f"no CAR with {name}={shown(value)}: this gateway has {' and '.join(VARIANTS[name])}"
+            )
     named = {f"car-{name}": value for name, value in variant.items()}
     location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form, **named})}"
-    return Asked(
+    return GatewayRequest(
         root=root,
         path=path,
         car=True,
@@ -99,21 +103,21 @@ def _content_path(raw: str) -> tuple[Cid | None, tuple[str, ...]]:
     """The address and the names in a URL's path. These are decoded one by one: a name may have ``%2F`` in it."""
     space, _, rest = raw.lstrip("/").partition("/")
     if space != "ipfs" or not rest.strip("/"):
-        raise Declined(404, f"nothing is at {shown(unquote(raw))}: content is at /ipfs/CID, and {WANTED}")
+        raise GatewayRefusal(404, f"nothing is at {shown(unquote(raw))}: content is at /ipfs/CID, and {WANTED}")
     text, *encoded = [part for part in rest.split("/") if part]
     try:
         names = tuple(unquote_to_bytes(part).decode() for part in encoded)
     except UnicodeDecodeError:
-        raise Declined(400, "a path that is no Unicode text: encode it in UTF-8") from None
+        raise GatewayRefusal(400, "a path that is no Unicode text: encode it in UTF-8") from None
     for name in names:
         if name in {".", ".."} or "/" in name or "\0" in name:
-            raise Declined(400, f"{shown(name)} is no name in a folder: write the path from the address on")
+            raise GatewayRefusal(400, f"{shown(name)} is no name in a folder: write the path from the address on")
     if text.lower() == PROBE:
         return None, names
     try:
         return Cid.parse(unquote(text)), names
     except ContentInvalid as error:
-        raise Declined(400, str(error)) from None
+        raise GatewayRefusal(400, str(error)) from None
 
 
 def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
@@ -121,16 +125,16 @@ def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
     offers = _offers(accept)
     if named:
         if named not in TYPES.values():
-            raise Declined(406, f"no format {shown(named)}: {WANTED}")
+            raise GatewayRefusal(406, f"no format {shown(named)}: {WANTED}")
         return named, next((variant for kind, variant in offers if TYPES.get(kind) == named), dict[str, str]())
     for kind, variant in offers:
         if kind in TYPES and all(value in VARIANTS[name] for name, value in variant.items()):
             return TYPES[kind], variant
     if any(kind in TYPES for kind, _ in offers):
-        raise Declined(406, f"no CAR as in {shown(accept)}: this gateway has version=1; order=dfs; dups=y or n")
+        raise GatewayRefusal(406, f"no CAR as in {shown(accept)}: this gateway has version=1; order=dfs; dups=y or n")
     if offers and not any("*" in kind for kind, _ in offers):
-        raise Declined(406, f"nothing here is of type {shown(accept)}: {WANTED}")
-    raise Declined(400, f"no format is named: {WANTED}")
+        raise GatewayRefusal(406, f"nothing here is of type {shown(accept)}: {WANTED}")
+    raise GatewayRefusal(400, f"no format is named: {WANTED}")
 
 
 def _offers(accept: str) -> list[tuple[str, dict[str, str]]]:
@@ -153,11 +157,13 @@ def _scope(query: Mapping[str, str]) -> Scope:
         case "block" | "entity" | "all" as scope:
             return scope
         case other:
-            raise Declined(400, f"dag-scope={shown(other)}: write block, entity or all")
+            raise GatewayRefusal(400, f"dag-scope={shown(other)}: write block, entity or all")
 
 
 def _span(text: str) -> tuple[int, int | None]:
     if not (found := re.fullmatch(r"(-?\d{1,18}):(-?\d{1,18}|\*)", text, re.ASCII)):
-        raise Declined(400, f"entity-bytes={shown(text)}: write the first and the last byte, as in 0:1023 or -1024:*")
+        raise GatewayRefusal(
+            400, f"entity-bytes={shown(text)}: write the first and the last byte, as in 0:1023 or -1024:*"
+        )
     first, last = found.groups()
     return int(first), None if last == "*" else int(last)

@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 from .._car import frame, write_header
 from .._cid import write_number
-from ._path_resolution import Found, PublicBlocks, find, walk
-from ._request import CAR_TYPE, PROBE, RAW_TYPE, Asked
+from ._path_resolution import PublicBlocks, ResolvedPath, find, walk
+from ._request import CAR_TYPE, PROBE, RAW_TYPE, GatewayRequest
 
 PIECE = 1 << 18
 """Bytes that are read at a time, if the blocks are smaller."""
@@ -24,7 +24,7 @@ NOTHING = b"\xa2\x65roots\x81\xd8\x2a\x45\x00\x01\x55\x00\x00\x67version\x01"
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class GatewayResponse:
     """What a request gets.
 
     Attributes:
@@ -45,7 +45,7 @@ class Answer:
                 cast("Generator[bytes]", self.body).close()
 
 
-def answer(blocks: PublicBlocks, asked: Asked) -> Answer:
+def answer(blocks: PublicBlocks, asked: GatewayRequest) -> GatewayResponse:
     """Finds what is asked for. Blocks: call it in a thread.
 
     Raises:
@@ -59,16 +59,16 @@ def answer(blocks: PublicBlocks, asked: Asked) -> Answer:
     headers = _headers(asked, f"{CAR_TYPE}; version=1; order=dfs; dups={'y' if asked.dups else 'n'}")
     if asked.root is None:
         header = write_number(len(NOTHING)) + NOTHING
-        return Answer(etag, headers, len(header), iter((header,)))
-    return Answer(etag, headers, body=_car(blocks, find(blocks, asked.root, asked), asked))
+        return GatewayResponse(etag, headers, len(header), iter((header,)))
+    return GatewayResponse(etag, headers, body=_car(blocks, find(blocks, asked.root, asked), asked))
 
 
-def _block(blocks: PublicBlocks, asked: Asked) -> Answer:
+def _block(blocks: PublicBlocks, asked: GatewayRequest) -> GatewayResponse:
     block = b"" if asked.root is None else blocks.root(asked.root)
-    return Answer(f"{asked.root or PROBE}.raw", _headers(asked, RAW_TYPE), len(block), iter((block,)))
+    return GatewayResponse(f"{asked.root or PROBE}.raw", _headers(asked, RAW_TYPE), len(block), iter((block,)))
 
 
-def _car(blocks: PublicBlocks, found: Found, asked: Asked) -> Iterator[bytes]:
+def _car(blocks: PublicBlocks, found: ResolvedPath, asked: GatewayRequest) -> Iterator[bytes]:
     pieces = [write_header([found.last])]
     size = 0
     with blocks.reading(found.last):
@@ -82,7 +82,7 @@ def _car(blocks: PublicBlocks, found: Found, asked: Asked) -> Iterator[bytes]:
         yield b"".join(pieces)
 
 
-def _headers(asked: Asked, kind: str) -> dict[str, str]:
+def _headers(asked: GatewayRequest, kind: str) -> dict[str, str]:
     name = asked.filename or f"{asked.root or PROBE}.{'car' if asked.car else 'bin'}"
     plain = re.sub(r'[^ -~]|["\\]', "_", name)
     disposition = f'attachment; filename="{plain}"'

@@ -13,8 +13,8 @@ from ...errors import AgentBusError, ConfigurationError
 from ...observability._loggers import get_logger
 from ..store import BlockStore
 from ._path_resolution import PublicBlocks
-from ._request import Declined, read_request
-from ._response import Answer, answer
+from ._request import GatewayRefusal, read_request
+from ._response import GatewayResponse, answer
 
 if TYPE_CHECKING:
     from typing import Self
@@ -87,7 +87,7 @@ class Gateway:
     async def start(self) -> None:
         """Listens. Raises `ConfigurationError` if it can't at that address."""
         host, port = self._address
-        self._connections = Connections(self._handle, most=self._most, patience_s=self._patience_s)
+        self._connections = ConnectionLimiter(self._handle, most=self._most, patience_s=self._patience_s)
         try:
             self._server = await asyncio.get_running_loop().create_server(self._connections.accept, host, port)
         except (OSError, OverflowError) as error:
@@ -115,7 +115,7 @@ class Gateway:
             request.transport.set_write_buffer_limits(0)  # what was written has left when `write` returns
         try:
             return await self._answer(request)
-        except Declined as declined:
+        except GatewayRefusal as declined:
             if declined.status == 404 and "only-if-cached" in request.headers.get("Cache-Control", ""):
                 return web.Response(status=412, headers=HEADERS)
             headers = HEADERS | {"Cache-Control": "no-store"} | ({"Allow": METHODS} if declined.status == 405 else {})
@@ -125,9 +125,11 @@ class Gateway:
         if request.method == "OPTIONS":
             return web.Response(status=204, headers=HEADERS | PREFLIGHT)
         if request.method not in {"GET", "HEAD"}:
-            raise Declined(405, f"no {request.method} here: content is added with `agentbus content add --public`")
+            raise GatewayRefusal(
+                405, f"no {request.method} here: content is added with `agentbus content add --public`"
+            )
         if request.headers.get("Service-Worker") == "script":
-            raise Declined(400, "blocks are no programs: a service worker can't be loaded from here")
+            raise GatewayRefusal(400, "blocks are no programs: a service worker can't be loaded from here")
         asked = read_request(request.raw_path, ",".join(request.headers.getall("Accept", [])))
         found = await self._in_thread(partial(answer, self._blocks, asked))
         headers = HEADERS | found.headers | {"Etag": f'"{found.etag}"'}
@@ -141,7 +143,7 @@ class Gateway:
                 await self._send(request, response, found)
         return response
 
-    async def _send(self, request: web.BaseRequest, response: web.StreamResponse, found: Answer) -> None:
+    async def _send(self, request: web.BaseRequest, response: web.StreamResponse, found: GatewayResponse) -> None:
         """Sends a body as fast as the client takes it. One that ends early is cut off: nobody takes it for whole."""
         try:
             while piece := await self._in_thread(partial(next, found.body, b"")):
@@ -175,7 +177,7 @@ async def serve(
         await asyncio.Event().wait()
 
 
-class Connections(web.Server):
+class ConnectionLimiter(web.Server):
     """Makes the protocol of each connection.
 
     Args:
@@ -193,7 +195,7 @@ class Connections(web.Server):
     def accept(self) -> asyncio.BaseProtocol:
         """The protocol of a new connection."""
         if self._open >= self._most:
-            return _Full(self._leaving)
+            return _OverloadProtocol(self._leaving)
         self._open += 1
         return self()
 
@@ -210,7 +212,7 @@ class Connections(web.Server):
             transport.abort()  # one whose client does not read would never close
 
 
-class _Full(asyncio.Protocol):
+class _OverloadProtocol(asyncio.Protocol):
     """Says that there are too many connections, and closes this one."""
 
     def __init__(self, leaving: set[asyncio.Transport]) -> None:

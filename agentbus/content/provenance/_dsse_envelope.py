@@ -23,7 +23,7 @@ URL_SAFE = str.maketrans("-_", "+/")
 AGAIN = "Get it again from whoever made the artifact"
 
 
-class Signature(NamedTuple):
+class EnvelopeSignature(NamedTuple):
     """A signature in an envelope.
 
     Attributes:
@@ -40,7 +40,7 @@ def signable(payload: bytes) -> bytes:
     return b"DSSEv1 %d %b %d %b" % (len(PAYLOAD_TYPE), PAYLOAD_TYPE.encode(), len(payload), payload)
 
 
-def encode_envelope(payload: bytes, signatures: Sequence[Signature]) -> bytes:
+def encode_envelope(payload: bytes, signatures: Sequence[EnvelopeSignature]) -> bytes:
     """The envelope as JSON. Raises `ContentInvalid` if it is larger than `MAX_ENVELOPE`."""
     told = {
         "payload": b64encode(payload).decode(),
@@ -52,7 +52,7 @@ def encode_envelope(payload: bytes, signatures: Sequence[Signature]) -> bytes:
     return data
 
 
-def decode_envelope(data: bytes) -> tuple[bytes, tuple[Signature, ...]]:
+def decode_envelope(data: bytes) -> tuple[bytes, tuple[EnvelopeSignature, ...]]:
     """The payload and the signatures; nothing of them is verified. Raises `ContentInvalid`."""
     _check_size(data)
     match read_json(data, "an envelope (DSSE)"):
@@ -83,11 +83,11 @@ def read_base64(text: str, what: str) -> bytes:
         raise ContentInvalid(f"the {what} is not in base 64 ({error}). {AGAIN}") from None
 
 
-def _signature(told: Any) -> Signature:
+def _signature(told: Any) -> EnvelopeSignature:
     match told:
         case {"sig": str(value)}:
             key_id = told.get("keyid")
-            return Signature(key_id if isinstance(key_id, str) else "", read_base64(value, "signature"))
+            return EnvelopeSignature(key_id if isinstance(key_id, str) else "", read_base64(value, "signature"))
         case _:
             raise ContentInvalid(f"an envelope with a signature that has no 'sig'. {AGAIN}")
 

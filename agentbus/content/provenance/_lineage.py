@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from ...errors import ContentInvalid
 from .._cid import RAW, Cid
-from .._dag import Kind, read_node
+from .._dag import NodeKind, read_node
 from .._folder_dag import FolderWalk
-from ._signed_statements import Claim
+from ._signed_statements import OriginClaim
 
 Get = Callable[[Cid], bytes | None]
 """Returns a block, or None if the store lacks it."""
@@ -24,7 +24,7 @@ MAX_STEPS = 100_000
 """Statements that are followed to an artifact's sources."""
 
 
-class Step(NamedTuple):
+class LineageStep(NamedTuple):
     """An artifact as one statement tells of it; as often as there are statements.
 
     Attributes:
@@ -33,7 +33,7 @@ class Step(NamedTuple):
     """
 
     cid: Cid
-    claim: Claim | None
+    claim: OriginClaim | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Lineage:
         whole: nothing was left out.
     """
 
-    steps: Sequence[Step]
+    steps: Sequence[LineageStep]
     starts: int
     whole: bool
     _linked: Mapping[Cid, Sequence[int]]
@@ -60,12 +60,12 @@ class Lineage:
             yield from self._linked.get(each, ())
 
 
-def _inputs(claim: Claim) -> tuple[Cid, ...]:
+def _inputs(claim: OriginClaim) -> tuple[Cid, ...]:
     """The folder of an input counts as a source, because statements are about the folder and not about its files."""
     return *claim.origin.made_from, *claim.origin.folders
 
 
-def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[Claim]], *, limit: int = MAX_STEPS) -> Lineage:
+def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[OriginClaim]], *, limit: int = MAX_STEPS) -> Lineage:
     """Everything that an artifact was made from.
 
     Args:
@@ -73,14 +73,14 @@ def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[Claim]], *, limit: int
         origin_of: the statements about an artifact, of all creators. Those about another are passed over.
         limit: statements to follow at most.
     """
-    steps: list[Step] = []
+    steps: list[LineageStep] = []
     about: dict[Cid, range] = {}
 
     def look_up(wanted: Cid) -> None:
         if wanted not in about:
             start = len(steps)
             claims = [claim for claim in dict.fromkeys(origin_of(wanted)) if claim.origin.cid == wanted]
-            steps.extend(Step(wanted, claim) for claim in claims or (None,))
+            steps.extend(LineageStep(wanted, claim) for claim in claims or (None,))
             about[wanted] = range(start, len(steps))
 
     look_up(cid)
@@ -93,7 +93,9 @@ def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[Claim]], *, limit: int
     return Lineage(steps, starts, True, about, True)
 
 
-def made_from(cid: Cid, statements: Iterable[Claim], related: Callable[[Cid], Iterable[Cid]] = lambda _: ()) -> Lineage:
+def made_from(
+    cid: Cid, statements: Iterable[OriginClaim], related: Callable[[Cid], Iterable[Cid]] = lambda _: ()
+) -> Lineage:
     """Everything that was made from an artifact, by these statements. None is left out.
 
     Args:
@@ -101,17 +103,17 @@ def made_from(cid: Cid, statements: Iterable[Claim], related: Callable[[Cid], It
         statements: all that are known, about any artifact.
         related: the inputs that count as a use of an artifact, such as the folders that contain it.
     """
-    uses: dict[Cid, list[Claim]] = {}
-    uses_part: dict[Cid, list[Claim]] = {}
-    steps: list[Step] = []
+    uses: dict[Cid, list[OriginClaim]] = {}
+    uses_part: dict[Cid, list[OriginClaim]] = {}
+    steps: list[LineageStep] = []
     for claim in dict.fromkeys(statements):
         for each in dict.fromkeys(claim.origin.made_from):
             uses.setdefault(each, []).append(claim)
         for each in claim.origin.folders:
             uses_part.setdefault(each, []).append(claim)
         if claim.origin.cid == cid:
-            steps.append(Step(cid, claim))
-    steps = steps or [Step(cid, None)]
+            steps.append(LineageStep(cid, claim))
+    steps = steps or [LineageStep(cid, None)]
     starts = len(steps)
     places = {id(claim): place for place, (_, claim) in enumerate(steps)}
     linked: dict[Cid, list[int]] = {}
@@ -125,7 +127,7 @@ def made_from(cid: Cid, statements: Iterable[Claim], related: Callable[[Cid], It
         for claim in found.values():
             if id(claim) not in places:
                 places[id(claim)] = len(steps)
-                steps.append(Step(claim.origin.cid, claim))
+                steps.append(LineageStep(claim.origin.cid, claim))
             linked[made].append(places[id(claim)])
     return Lineage(steps, starts, True, linked, False)
 
@@ -139,7 +141,7 @@ class Containment:
         claims: all statements.
     """
 
-    def __init__(self, asked: Cid, folders: Iterable[Cid], claims: Sequence[Claim], get: Get) -> None:
+    def __init__(self, asked: Cid, folders: Iterable[Cid], claims: Sequence[OriginClaim], get: Get) -> None:
         self._get = get
         self._inputs = dict.fromkeys(each for claim in claims for each in claim.origin.made_from)
         self._containers = {asked: list(folders)}
@@ -167,7 +169,7 @@ class Containment:
     def _entries(self, cid: Cid) -> Iterator[Cid]:
         block = None if cid.codec == RAW else self._get(cid)
         try:
-            if block is None or read_node(cid, block).kind not in {Kind.FOLDER, Kind.SHARD}:
+            if block is None or read_node(cid, block).kind not in {NodeKind.FOLDER, NodeKind.SHARD}:
                 return
             walk = FolderWalk(cid, windows=False)
             while block is not None:

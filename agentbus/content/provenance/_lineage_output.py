@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ._lineage import Lineage
-from ._signed_statements import Claim
+from ._signed_statements import OriginClaim
 
 COLUMNS = ("MADE", "ARTIFACT", "BY", "PROGRAM", "PROOF")
 UNKNOWN = "no statement"
@@ -23,7 +23,7 @@ def rows(lineage: Lineage, limit: int) -> Iterator[Row]:
         lineage: the result of `sources` or `made_from`.
         limit: lines; the nearest artifacts are shown, and how many are missing.
     """
-    tree = _Tree(lineage, limit)
+    tree = _TreeLayout(lineage, limit)
     waiting = [(line, "", "") for line in reversed(range(min(lineage.starts, limit)))]
     while waiting:
         line, lead, above = waiting.pop()
@@ -58,7 +58,7 @@ def records(lineage: Lineage) -> Iterator[Mapping[str, Any]]:
         }
 
 
-class _Tree:
+class _TreeLayout:
     """Which steps stand in which line, found breadth first, so that the nearest are there.
 
     Attributes:
@@ -87,7 +87,7 @@ class _Tree:
             followed.add(place)
 
 
-def _row(artifact: str, claim: Claim | None) -> Row:
+def _row(artifact: str, claim: OriginClaim | None) -> Row:
     if claim is None:
         return "", artifact, "", "", UNKNOWN
     origin = claim.origin

@@ -12,11 +12,11 @@ from typing import NamedTuple, Protocol
 
 from ...errors import ContentInvalid
 from .._cid import Cid
-from ._dsse_envelope import AGAIN, Signature, decode_envelope, encode_envelope, signable
+from ._dsse_envelope import AGAIN, EnvelopeSignature, decode_envelope, encode_envelope, signable
 from ._in_toto_statement import Origin, decode_statement, encode_statement
 
 
-class Signer(Protocol):
+class EnvelopeSigner(Protocol):
     """A node's Ed25519 key."""
 
     @property
@@ -47,25 +47,25 @@ class Proof(Enum):
     NONE = "a claim: not signed"
 
 
-class Claim(NamedTuple):
+class OriginClaim(NamedTuple):
     """A statement that was read."""
 
     origin: Origin
     proof: Proof
 
 
-def stated(origin: Origin, signer: Signer | None) -> bytes:
+def stated(origin: Origin, signer: EnvelopeSigner | None) -> bytes:
     """The statement in its envelope, to be kept and handed on with the artifact; without a signer it is not signed.
 
     Raises:
         ContentInvalid: too many inputs.
     """
     payload = encode_statement(origin)
-    signatures = [] if signer is None else [Signature(signer.key_id, signer.sign(signable(payload)))]
+    signatures = [] if signer is None else [EnvelopeSignature(signer.key_id, signer.sign(signable(payload)))]
     return encode_envelope(payload, signatures)
 
 
-def read_claim(envelope: bytes, cid: Cid, check: Check | None) -> Claim:
+def read_claim(envelope: bytes, cid: Cid, check: Check | None) -> OriginClaim:
     """The statement that came with an artifact. One valid signature is enough, as DSSE has it.
 
     Args:
@@ -81,11 +81,11 @@ def read_claim(envelope: bytes, cid: Cid, check: Check | None) -> Claim:
     if origin.cid != cid:
         raise ContentInvalid(f"the statement that came with {cid} is about {origin.cid}. {AGAIN}")
     if not signatures:
-        return Claim(origin, Proof.NONE)
+        return OriginClaim(origin, Proof.NONE)
     signed = signable(payload)
     found = {None if check is None else check(origin, signed, signature.value) for signature in signatures}
     if True in found:
-        return Claim(origin, Proof.SIGNED)
+        return OriginClaim(origin, Proof.SIGNED)
     if None in found:
-        return Claim(origin, Proof.UNKNOWN)
+        return OriginClaim(origin, Proof.UNKNOWN)
     raise ContentInvalid(f"the statement about {cid} was not signed by node {origin.node!r}, which it names. {AGAIN}")

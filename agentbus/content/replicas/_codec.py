@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError, Message
 from ...errors import ContentInvalid, SchemaMismatch
 from ...wire.v1.content_pb2 import CopiesQuery, CopiesReport, CopiesRequest, WantedCopy
 from .._cid import Cid
-from ._model import PARTS, Ask, Item, Kept, Report, Want
+from ._model import PARTS, InventoryQuery, Item, ReplicaRequest, ReplicaState, Report
 
 QUERY: str = CopiesQuery.DESCRIPTOR.full_name
 REPORT: str = CopiesReport.DESCRIPTOR.full_name
@@ -21,7 +21,7 @@ MOST_REPLICAS = 1000
 M = TypeVar("M", bound=Message)
 
 
-def encode_ask(ask: Ask, store: str) -> CopiesQuery:
+def encode_ask(ask: InventoryQuery, store: str) -> CopiesQuery:
     """A question, as a node of `store` asks it."""
     return CopiesQuery(number=ask.number, store=store, keys=ask.keys)
 
@@ -44,11 +44,13 @@ def decode_report(payload: bytes) -> Report:
     """What a store keeps. Raises `SchemaMismatch`."""
     wire = _read(CopiesReport, payload)
     kept = wire.kept
-    _check(0 < len(wire.store) <= 64 and len(wire.sums) in (0, PARTS) and max(kept, default=0) <= max(Kept), wire)
-    return Report(wire.number, wire.store, tuple(map(Kept, kept)), tuple(wire.sums), wire.room)
+    _check(
+        0 < len(wire.store) <= 64 and len(wire.sums) in (0, PARTS) and max(kept, default=0) <= max(ReplicaState), wire
+    )
+    return Report(wire.number, wire.store, tuple(map(ReplicaState, kept)), tuple(wire.sums), wire.room)
 
 
-def encode_want(want: Want) -> CopiesRequest:
+def encode_want(want: ReplicaRequest) -> CopiesRequest:
     """Asks for copies."""
     copies = [
         WantedCopy(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from ._model import PARTS, Item, Kept, Report, sum_of
+from ._model import PARTS, Item, ReplicaState, Report, sum_of
 
 COMING = 10_000
 """Copies that may wait to be fetched."""
 
 
-class Holdings:
+class LocalInventory:
     """One node's view of its own store.
 
     Args:
@@ -26,7 +26,7 @@ class Holdings:
         self.items: dict[int, Item] = {}
         self._coming: dict[int, Item] = {}
         self._unwanted: Collection[int] = ()
-        self._kept: dict[int, Kept] = {}
+        self._kept: dict[int, ReplicaState] = {}
         self._sums = [0] * PARTS
         self.room = 0
 
@@ -35,7 +35,7 @@ class Holdings:
         self._unwanted = unwanted
         self.room = room - sum(item.size for item in self._coming.values())
 
-    def keep(self, item: Item, kept: Kept) -> None:
+    def keep(self, item: Item, kept: ReplicaState) -> None:
         """The store keeps something, as a copy that has come or in any other way."""
         self._coming.pop(item.key, None)
         self.items[item.key] = item
@@ -44,10 +44,10 @@ class Holdings:
     def lose(self, key: int) -> None:
         """The store keeps something no more."""
         if self.items.pop(key, None) is not None:
-            self._set(key, Kept.NOT)
+            self._set(key, ReplicaState.NOT)
 
-    def _set(self, key: int, kept: Kept) -> None:
-        before = self._kept.get(key, Kept.NOT)
+    def _set(self, key: int, kept: ReplicaState) -> None:
+        before = self._kept.get(key, ReplicaState.NOT)
         if kept is before:
             return
         self._kept.pop(key, None)
@@ -57,7 +57,7 @@ class Holdings:
 
     def report(self, number: int, keys: Iterable[int]) -> Report:
         """The answer to a question."""
-        kept = tuple(self._kept.get(key, Kept.NOT) for key in keys)
+        kept = tuple(self._kept.get(key, ReplicaState.NOT) for key in keys)
         return Report(number, self.store, kept, tuple(self._sums) if self._kept else (), max(0, self.room))
 
     def wanted(self, items: Sequence[Item]) -> tuple[list[Item], list[Item]]:
@@ -67,13 +67,13 @@ class Holdings:
         fetched: list[Item] = []
         raised: list[Item] = []
         for item in items:
-            kept = self._kept.get(item.key, Kept.NOT)
-            if kept is Kept.COPY and item.replicas > self.items[item.key].replicas:
+            kept = self._kept.get(item.key, ReplicaState.NOT)
+            if kept is ReplicaState.COPY and item.replicas > self.items[item.key].replicas:
                 raised.append(item)
             elif not (kept or item.key in self._unwanted) and item.size <= self.room and len(self._coming) < COMING:
                 self.room -= item.size
                 self._coming[item.key] = item
-                self._set(item.key, Kept.COMING)
+                self._set(item.key, ReplicaState.COMING)
                 fetched.append(item)
         return fetched, raised
 
@@ -81,4 +81,4 @@ class Holdings:
         """A copy could not be fetched."""
         if self._coming.pop(item.key, None) is not None:
             self.room += item.size
-            self._set(item.key, Kept.NOT)
+            self._set(item.key, ReplicaState.NOT)

@@ -19,7 +19,7 @@ from ...errors import ContentInvalid, ContentNotFound
 from .._cid import RAW, Cid
 from .._dag import links
 from ..store import BlockStore, Tree
-from ._model import Changes, Item, Kept
+from ._model import Changes, Item, ReplicaState
 
 COPIES = "/copies"
 AT_ONCE = 256
@@ -30,7 +30,7 @@ REST = 200
 """A look at all trees is followed by a rest of so many times its duration."""
 
 
-class Shelf:
+class ReplicaStore:
     """The copies of one realm in a store.
 
     Args:
@@ -47,7 +47,7 @@ class Shelf:
         self._realm = realm
         self._seen: list[tuple[str, int, int]] = []
         self._rests_until = 0.0
-        self._items: dict[int, tuple[Item, Kept]] = {}
+        self._items: dict[int, tuple[Item, ReplicaState]] = {}
         self._unwanted: set[int] = set()
 
     def look(self, *, soon: bool = False) -> Changes | None:
@@ -66,8 +66,8 @@ class Shelf:
         room = 0 if self._store.read_only else usage.limit - usage.limit // SPARE - usage.pinned
         return Changes(new, tuple(before.keys() - self._items.keys()), room, frozenset(self._unwanted))
 
-    def _look(self) -> dict[int, tuple[Item, Kept]]:
-        items: dict[int, tuple[Item, Kept]] = {}
+    def _look(self) -> dict[int, tuple[Item, ReplicaState]]:
+        items: dict[int, tuple[Item, ReplicaState]] = {}
         self._unwanted.clear()
         copies = {_terms(tree): tree for tree in self._store.trees(realm=self._realm + COPIES) if tree.complete}
         given: set[object] = set()
@@ -76,13 +76,13 @@ class Shelf:
                 given.add(_terms(tree))
                 if tree.pinned and tree.replicas > 1:
                     item = replace(self._item(tree), owner=self._store.id)
-                    items[item.key] = item, Kept.OWN
+                    items[item.key] = item, ReplicaState.OWN
         for terms, tree in copies.items():
             item = self._item(tree)
             if not tree.pinned:
                 self._unwanted.add(item.key)
             elif terms in given or self._give(tree):
-                items.setdefault(item.key, (item, Kept.COPY))
+                items.setdefault(item.key, (item, ReplicaState.COPY))
         self._unwanted |= {self._item(tree).key for tree in self._store.withdrawn()} - items.keys()
         return items
 
@@ -99,7 +99,7 @@ class Shelf:
         assert tree.root is not None
         return Item(tree.root, tree.readers, tree.group, tree.replicas, tree.size, tree.name)
 
-    def keep(self, item: Item) -> Kept:
+    def keep(self, item: Item) -> ReplicaState:
         """Keeps a copy of which all blocks are here, under the terms under which they came. Returns how the store keeps
         it now: its own user may have added it, too.
 
@@ -110,8 +110,8 @@ class Shelf:
             if tree.complete and (tree.readers, tree.group) == (item.readers, item.group):
                 kept = replace(tree, id=0, realm=self._realm + COPIES, public=False, pinned=True, expires_us=0)
                 self._add(replace(kept, replicas=item.replicas, name=item.owner))
-                how = self._items.get(item.key, (item, Kept.COPY))[1]
-                if how is Kept.COPY:
+                how = self._items.get(item.key, (item, ReplicaState.COPY))[1]
+                if how is ReplicaState.COPY:
                     self._items[item.key] = item, how
                 return how
         raise ContentNotFound(f"{item.root} is not here for the readers that it is to be kept for")

@@ -2,7 +2,7 @@
 
 A round begins with one small question to all nodes. Each answers with its store's sums. Where these have changed, one
 node of that store is asked for the keys they stand for. So as long as nothing changes, ten thousand items cost as
-little as one. Then `Decisions` says what to do about items with too few copies, or too many.
+little as one. Then `ReplicationPlanner` says what to do about items with too few copies, or too many.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from math import inf
 
 from .._cid import Cid
-from ._local_inventory import Holdings
-from ._model import PARTS, Ask, Effect, Item, Kept, Report, Want
-from ._remote_inventory import Stores
-from ._replication_decisions import TURN_S, Decisions, Order
+from ._local_inventory import LocalInventory
+from ._model import PARTS, Effect, InventoryQuery, Item, ReplicaRequest, ReplicaState, Report
+from ._remote_inventory import RemoteInventory
+from ._replication_decisions import TURN_S, ReplicationOrder, ReplicationPlanner
 
 ROUND_S = 30.0
 """Seconds between two rounds."""
@@ -33,7 +33,7 @@ AT_ONCE = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class PendingQuery:
     """A question.
 
     Attributes:
@@ -51,20 +51,20 @@ class Question:
     wants: bool = False
 
 
-class Questions:
+class PendingQueries:
     """One node's."""
 
     def __init__(self) -> None:
         self._number = 0
-        self._open: dict[int, Question] = {}
+        self._open: dict[int, PendingQuery] = {}
 
-    def add(self, question: Question) -> int:
+    def add(self, question: PendingQuery) -> int:
         """A question is asked. Returns its number."""
         self._number += 1
         self._open[self._number] = question
         return self._number
 
-    def answered(self, report: Report) -> Question | None:
+    def answered(self, report: Report) -> PendingQuery | None:
         """The question that a report answers."""
         question = self._open.get(report.number)
         if question is None or len(question.keys) != len(report.kept) or question.store not in ("", report.store):
@@ -73,7 +73,7 @@ class Questions:
             del self._open[report.number]
         return question
 
-    def expired(self, now: float) -> list[Question]:
+    def expired(self, now: float) -> list[PendingQuery]:
         """Those that are given up now."""
         numbers = [number for number, question in self._open.items() if question.until <= now]
         return [self._open.pop(number) for number in numbers]
@@ -89,7 +89,7 @@ class Questions:
         return min((question.until for question in self._open.values()), default=inf)
 
 
-class Copies:
+class ReplicationMachine:
     """One node's.
 
     Args:
@@ -105,7 +105,7 @@ class Copies:
 
     def __init__(
         self,
-        own: Holdings,
+        own: LocalInventory,
         inbox: str,
         *,
         allowed: Callable[[str, Item], bool],
@@ -116,17 +116,17 @@ class Copies:
         self.due = now
         self._inbox = inbox
         self._chance = chance
-        self._stores = Stores(own.store, allowed)
-        self._decisions = Decisions(own.store, self._stores)
+        self._stores = RemoteInventory(own.store, allowed)
+        self._decisions = ReplicationPlanner(own.store, self._stores)
         self._fresh: dict[int, None] = {}
-        self._questions = Questions()
+        self._questions = PendingQueries()
         self._round_s = now
         self._ends_s = 0.0
         self._yields_s = 0.0
         self._comparing = self._sure = False
         self._left: deque[int] = deque()
 
-    def keep(self, item: Item, kept: Kept, now: float) -> None:
+    def keep(self, item: Item, kept: ReplicaState, now: float) -> None:
         """The own store keeps something, newly or in another way than before."""
         key = item.key
         if key not in self.own.items:
@@ -148,7 +148,7 @@ class Copies:
         """How many stores are known to keep some content of the own store, and how many are to. If it is there under
         several terms: those of which most copies are missing."""
         counts = [
-            (sum(kept is not Kept.COMING for kept in self._stores.kept[item.key].values()), item.replicas)
+            (sum(kept is not ReplicaState.COMING for kept in self._stores.kept[item.key].values()), item.replicas)
             for item in self.own.items.values()
             if item.root == root
         ]
@@ -167,7 +167,7 @@ class Copies:
         self._stores.hear(store, inbox)
         for key in keys:
             if store not in self._stores.kept.get(key, ()):
-                self._stores.note(key, store, Kept.COPY, now)
+                self._stores.note(key, store, ReplicaState.COPY, now)
 
     def changed(self, gone: str, now: float) -> None:
         """A node has come, or that of the inbox `gone` has gone."""
@@ -212,7 +212,7 @@ class Copies:
         effects: list[Effect] = []
         for question in self._questions.expired(now):
             for key in question.keys if question.wants else ():
-                self._stores.note(key, question.store, Kept.NOT, now)
+                self._stores.note(key, question.store, ReplicaState.NOT, now)
                 self._left.append(key)
         if self._ends_s and now >= self._ends_s:
             effects += self._compare(now)
@@ -245,7 +245,7 @@ class Copies:
             del self._fresh[key]
         self._stores.ask()
         self._ends_s = now + ANSWER_S
-        return [Ask(self._questions.add(Question(keys, self._ends_s)), keys)]
+        return [InventoryQuery(self._questions.add(PendingQuery(keys, self._ends_s)), keys)]
 
     def _compare(self, now: float) -> list[Effect]:
         """All have had the time to answer: asks those whose stores have changed what they keep."""
@@ -274,9 +274,9 @@ class Copies:
                 store.compared[part] = store.sums[part]
         return asked
 
-    def _ask_one(self, now: float, store: str, inbox: str, keys: list[int], parts: list[int]) -> Ask:
-        question = Question(tuple(keys), now + ANSWER_S, store, tuple(parts))
-        return Ask(self._questions.add(question), question.keys, inbox)
+    def _ask_one(self, now: float, store: str, inbox: str, keys: list[int], parts: list[int]) -> InventoryQuery:
+        question = PendingQuery(tuple(keys), now + ANSWER_S, store, tuple(parts))
+        return InventoryQuery(self._questions.add(question), question.keys, inbox)
 
     def _decide(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
@@ -285,17 +285,17 @@ class Copies:
         for _ in range(min(AT_ONCE, len(self._left))):
             item = self.own.items.get(self._left.popleft())
             for decision in self._decisions.decide(item, now, sure=self._sure) if item else ():
-                if isinstance(decision, Order):
+                if isinstance(decision, ReplicationOrder):
                     for store, inbox in decision.inboxes.items():
                         wanted.setdefault((store, inbox), []).append(decision.item)
                         if store not in self._stores.kept[decision.item.key]:
-                            self._stores.note(decision.item.key, store, Kept.COMING, now)
+                            self._stores.note(decision.item.key, store, ReplicaState.COMING, now)
                 else:
                     effects.append(decision)
         if self._decisions.waits:
             self._round_s = min(self._round_s, now + TURN_S)
         for (store, inbox), items in wanted.items():
             keys = tuple(item.key for item in items)
-            number = self._questions.add(Question(keys, now + TURN_S, store, wants=True))
-            effects.append(Want(number, inbox, tuple(items)))
+            number = self._questions.add(PendingQuery(keys, now + TURN_S, store, wants=True))
+            effects.append(ReplicaRequest(number, inbox, tuple(items)))
         return effects

@@ -14,7 +14,7 @@ PARTS = 64
 _MASK = (1 << 64) - 1
 
 
-class Kept(IntEnum):
+class ReplicaState(IntEnum):
     """How a store keeps some content."""
 
     NOT = 0
@@ -62,7 +62,7 @@ class Changes:
         unwanted: the keys of copies that its own user has unpinned.
     """
 
-    now: tuple[tuple[Item, Kept], ...]
+    now: tuple[tuple[Item, ReplicaState], ...]
     gone: tuple[int, ...]
     room: int
     unwanted: frozenset[int] = frozenset()
@@ -82,13 +82,13 @@ class Report:
 
     number: int
     store: str
-    kept: tuple[Kept, ...] = ()
+    kept: tuple[ReplicaState, ...] = ()
     sums: tuple[int, ...] = ()
     room: int = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class InventoryQuery:
     """Ask all nodes, or one by its inbox, what their stores keep of these keys."""
 
     number: int
@@ -97,7 +97,7 @@ class Ask:
 
 
 @dataclass(frozen=True, slots=True)
-class Want:
+class ReplicaRequest:
     """Ask a node to keep copies."""
 
     number: int
@@ -120,7 +120,7 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True)
-class Lacking:
+class ReplicaShortage:
     """There are not enough stores for some content.
 
     Attributes:
@@ -132,7 +132,7 @@ class Lacking:
     copies: int
 
 
-Effect = Ask | Want | Adopt | Release | Lacking
+Effect = InventoryQuery | ReplicaRequest | Adopt | Release | ReplicaShortage
 
 
 def weight(key: int, store: str) -> int:
@@ -141,7 +141,7 @@ def weight(key: int, store: str) -> int:
     return _mixed(key ^ _number(store))
 
 
-def sum_of(key: int, kept: Kept) -> int:
+def sum_of(key: int, kept: ReplicaState) -> int:
     """What some content adds, by exclusive or, to the sum of its part."""
     return _mixed(key ^ kept) if kept else 0
 

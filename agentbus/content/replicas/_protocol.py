@@ -23,26 +23,26 @@ from ._codec import (
     encode_report,
     encode_want,
 )
-from ._model import Ask, Report, Want
+from ._model import InventoryQuery, ReplicaRequest, Report
 
 PEER_EVENT: str = PeerEvent.DESCRIPTOR.full_name
 SENDERS = 10_000
 """Nodes of which the last message is remembered."""
 
 
-class Listener(Protocol):
+class ReplicaListener(Protocol):
     """What hears them. `inbox` is always the sender's."""
 
-    def asked(self, inbox: str, ask: Ask, store: str) -> None:
-        """A node of a store asks. Without `Ask.inbox`, it asks all."""
+    def asked(self, inbox: str, ask: InventoryQuery, store: str) -> None:
+        """A node of a store asks. Without `InventoryQuery.inbox`, it asks all."""
         ...
 
     def reported(self, inbox: str, report: Report) -> None:
         """A node answers."""
         ...
 
-    def wanted(self, want: Want) -> None:
-        """A node wants copies; `Want.inbox` is its own."""
+    def wanted(self, want: ReplicaRequest) -> None:
+        """A node wants copies; `ReplicaRequest.inbox` is its own."""
         ...
 
     def changed(self, gone: str) -> None:
@@ -50,7 +50,7 @@ class Listener(Protocol):
         ...
 
 
-class Talk:
+class ReplicaProtocol:
     """One node's.
 
     Args:
@@ -58,7 +58,7 @@ class Talk:
         listener: is told what others say.
     """
 
-    def __init__(self, port: Port, listener: Listener) -> None:
+    def __init__(self, port: Port, listener: ReplicaListener) -> None:
         self._port = port
         self._bus = port.bus
         self._listener = listener
@@ -88,11 +88,11 @@ class Talk:
 
     # -- out -------------------------------------------------------------------------------------------------------
 
-    def ask(self, ask: Ask, store: str) -> None:
+    def ask(self, ask: InventoryQuery, store: str) -> None:
         """Sends a question, as a node of `store`."""
         self._send(ask.inbox or self._bus.subjects.all(QUERY), encode_ask(ask, store))
 
-    def want(self, want: Want) -> None:
+    def want(self, want: ReplicaRequest) -> None:
         """Asks for copies."""
         self._send(want.inbox, encode_want(want))
 
@@ -133,7 +133,7 @@ class Talk:
         if self._is_heard(inbound):
             for payload in inbound.frame.payloads:
                 number, store, keys = decode_ask(payload)
-                self._listener.asked(inbound.inbox, Ask(number, keys, to), store)
+                self._listener.asked(inbound.inbox, InventoryQuery(number, keys, to), store)
 
     def _reported(self, inbound: Inbound) -> None:
         if self._is_heard(inbound):
@@ -144,7 +144,7 @@ class Talk:
         if self._is_heard(inbound):
             for payload in inbound.frame.payloads:
                 number, items = decode_want(payload)
-                self._listener.wanted(Want(number, inbound.inbox, items))
+                self._listener.wanted(ReplicaRequest(number, inbound.inbox, items))
 
     def _changed(self, inbound: Inbound) -> None:
         for payload in inbound.frame.payloads:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from ._model import PARTS, Item, Kept, Report, weight
+from ._model import PARTS, Item, ReplicaState, Report, weight
 
 MISSED = 2
 """Questions that a node may leave without an answer before it is taken for gone."""
@@ -13,7 +13,7 @@ REFUSED_S = 600.0
 NOTHING = (0,) * PARTS
 
 
-class Store:
+class RemoteStore:
     """Another store.
 
     Attributes:
@@ -42,7 +42,7 @@ class Store:
         return [part for part, known in enumerate(self.compared) if known != self.sums[part]]
 
 
-class Stores:
+class RemoteInventory:
     """All stores that have been heard of.
 
     Args:
@@ -56,15 +56,15 @@ class Stores:
     """
 
     def __init__(self, own: str, allowed: Callable[[str, Item], bool]) -> None:
-        self.kept: dict[int, dict[str, Kept]] = {}
+        self.kept: dict[int, dict[str, ReplicaState]] = {}
         self.changed: dict[int, None] = {}
         self.came: set[str] = set()
         self._own = own
         self._allowed = allowed
-        self._stores: dict[str, Store] = {}
+        self._stores: dict[str, RemoteStore] = {}
         self._refused: dict[tuple[str, int], float] = {}
 
-    def __iter__(self) -> Iterator[Store]:
+    def __iter__(self) -> Iterator[RemoteStore]:
         return iter(self._stores.values())
 
     def __contains__(self, store: object) -> bool:
@@ -75,31 +75,31 @@ class Stores:
         """How many nodes they have."""
         return sum(len(store.nodes) for store in self)
 
-    def hear(self, store: str, inbox: str) -> Store:
+    def hear(self, store: str, inbox: str) -> RemoteStore:
         """A node of a store has said something."""
         found = self._stores.get(store)
         if found is None:
-            found = self._stores[store] = Store(store)
+            found = self._stores[store] = RemoteStore(store)
             self.came.add(store)
         found.nodes[inbox] = 0
         return found
 
-    def take(self, inbox: str, report: Report) -> Store:
+    def take(self, inbox: str, report: Report) -> RemoteStore:
         """A node tells of its store."""
         store = self.hear(report.store, inbox)
         if inbox == store.first:
             store.sums, store.room = report.sums or NOTHING, report.room
         return store
 
-    def note(self, key: int, store: str, kept: Kept, now: float) -> None:
+    def note(self, key: int, store: str, kept: ReplicaState, now: float) -> None:
         """How a store keeps some content."""
         stores = self.kept.get(key)
-        if stores is None or stores.get(store, Kept.NOT) is kept:
+        if stores is None or stores.get(store, ReplicaState.NOT) is kept:
             return
         self.changed[key] = None
         if kept:
             stores[store] = kept
-        elif stores.pop(store, None) is Kept.COMING:
+        elif stores.pop(store, None) is ReplicaState.COMING:
             self.refuse(key, store, now)
 
     def refuse(self, key: int, store: str, now: float) -> None:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from ._model import Adopt, Item, Kept, Lacking, Release, weight
-from ._remote_inventory import Stores
+from ._model import Adopt, Item, Release, ReplicaShortage, ReplicaState, weight
+from ._remote_inventory import RemoteInventory
 
 TURN_S = 5.0
 """Seconds for which a store that keeps some content leaves it to the one before it to have copies made."""
@@ -19,14 +19,14 @@ SPARE_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class ReplicationOrder:
     """Have copies made: the inboxes to ask, by store."""
 
     item: Item
     inboxes: Mapping[str, str]
 
 
-class Decisions:
+class ReplicationPlanner:
     """One node's.
 
     Args:
@@ -37,7 +37,7 @@ class Decisions:
         waits: whether something will have to be done in a few seconds if nobody else does it.
     """
 
-    def __init__(self, own: str, stores: Stores) -> None:
+    def __init__(self, own: str, stores: RemoteInventory) -> None:
         self.waits = False
         self._own = own
         self._stores = stores
@@ -52,15 +52,17 @@ class Decisions:
         """The own store does not keep it any more."""
         self._since.pop(key, None)
 
-    def decide(self, item: Item, now: float, *, sure: bool) -> list[Order | Adopt | Release | Lacking]:
+    def decide(
+        self, item: Item, now: float, *, sure: bool
+    ) -> list[ReplicationOrder | Adopt | Release | ReplicaShortage]:
         """What to do now.
 
         Args:
             sure: whether all stores have just told what they keep. Only then something may be released.
         """
         kept = self._stores.kept[item.key]
-        owners = [store for store, how in kept.items() if how is Kept.OWN]
-        if kept[self._own] is Kept.COPY:
+        owners = [store for store, how in kept.items() if how is ReplicaState.OWN]
+        if kept[self._own] is ReplicaState.COPY:
             if not owners and item.owner in self._stores:
                 return [Release(item)] if self._lasts(item, "no owner", now, SPARE_S) and sure else []
             if owners and item.owner not in owners:
@@ -73,17 +75,19 @@ class Decisions:
             return []
         return self._lacks(item, kept, now)
 
-    def _is_spare(self, item: Item, kept: Mapping[str, Kept]) -> bool:
+    def _is_spare(self, item: Item, kept: Mapping[str, ReplicaState]) -> bool:
         """Whether there are enough copies in stores that come before this one: owners, and then by weight. Those can't
         find the same of themselves, even if each sees only some of the others."""
-        there = [store for store, how in kept.items() if how is not Kept.COMING]
-        there.sort(key=lambda store: (kept[store] is Kept.OWN, weight(item.key, store)), reverse=True)
+        there = [store for store, how in kept.items() if how is not ReplicaState.COMING]
+        there.sort(key=lambda store: (kept[store] is ReplicaState.OWN, weight(item.key, store)), reverse=True)
         return there.index(self._own) >= item.replicas
 
-    def _lacks(self, item: Item, kept: Mapping[str, Kept], now: float) -> list[Order | Adopt | Release | Lacking]:
+    def _lacks(
+        self, item: Item, kept: Mapping[str, ReplicaState], now: float
+    ) -> list[ReplicationOrder | Adopt | Release | ReplicaShortage]:
         mine = weight(item.key, self._own)
         before = sum(
-            how is not Kept.COMING and store != self._own and weight(item.key, store) > mine
+            how is not ReplicaState.COMING and store != self._own and weight(item.key, store) > mine
             for store, how in kept.items()
         )
         if not self._lasts(item, "lacking", now, before * TURN_S):
@@ -91,12 +95,12 @@ class Decisions:
             return []
         missing = item.replicas - len(kept)
         chosen = self._stores.choose(item, missing, now)
-        done: list[Order | Adopt | Release | Lacking] = []
+        done: list[ReplicationOrder | Adopt | Release | ReplicaShortage] = []
         if chosen:  # copies may still be kept for a smaller number, which the owner has raised since
-            know = kept if kept[self._own] is Kept.OWN else ()
-            done.append(Order(item, {**chosen, **self._stores.speakers(know)}))
+            know = kept if kept[self._own] is ReplicaState.OWN else ()
+            done.append(ReplicationOrder(item, {**chosen, **self._stores.speakers(know)}))
         if len(chosen) < missing:
-            done.append(Lacking(item, len(kept) + len(chosen)))
+            done.append(ReplicaShortage(item, len(kept) + len(chosen)))
         return done
 
     def _lasts(self, item: Item, why: str, now: float, seconds: float) -> bool:

@@ -16,11 +16,11 @@ from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
 from ..transfer import Exchange
-from ._local_inventory import Holdings
-from ._machine import Copies
-from ._model import Adopt, Ask, Effect, Item, Lacking, Report, Want
-from ._protocol import Talk
-from ._store_sync import Keeping
+from ._local_inventory import LocalInventory
+from ._machine import ReplicationMachine
+from ._model import Adopt, Effect, InventoryQuery, Item, ReplicaRequest, ReplicaShortage, Report
+from ._protocol import ReplicaProtocol
+from ._store_sync import StoreSync
 
 COPIES_AT_ONCE = 4
 """Copies that are fetched at the same time."""
@@ -35,7 +35,7 @@ EARLY = 1024
 """Messages that may wait for the first look into the store."""
 
 
-class _Waiting:
+class _ReplicaWaiter:
     """Somebody waits for the copies of some content."""
 
     def __init__(self, root: Cid, progress: Progress | None) -> None:
@@ -43,7 +43,7 @@ class _Waiting:
         self._progress = progress
         self._told = (0, 0)
 
-    def has_enough(self, copies: Copies) -> bool:
+    def has_enough(self, copies: ReplicationMachine) -> bool:
         count = copies.count(self._root)
         if count != self._told and self._progress is not None:
             self._progress(*count)
@@ -84,13 +84,13 @@ class Replicas:
         self._realm = port.bus.subjects.realm
         self._allowed = allowed
         self._used = used
-        self._talk = Talk(port, self)
-        self._copying = Copying(exchange, port, self._came, self._failed)
+        self._talk = ReplicaProtocol(port, self)
+        self._copying = ReplicaFetcher(exchange, port, self._came, self._failed)
         self._log = get_logger("agentbus", realm=self._realm, node=port.bus.node)
         self._told = False
-        self._keeping = Keeping(store, self._realm, self._made)
+        self._keeping = StoreSync(store, self._realm, self._made)
         self._early: list[Callable[[], None]] = []
-        self._waiting: dict[asyncio.Future[None], _Waiting] = {}
+        self._waiting: dict[asyncio.Future[None], _ReplicaWaiter] = {}
         self._tasks: set[asyncio.Task[object]] = set()
         self._looks: asyncio.TimerHandle | None = None
         self._ticks: asyncio.TimerHandle | None = None
@@ -123,7 +123,7 @@ class Replicas:
         if self._copies is None or not self.count(root)[1]:
             raise ContentNotFound(f"{root} is not in this store with replicas=2 or more: add it again")
         waits: asyncio.Future[None] = self._bus.loop.create_future()
-        self._waiting[waits] = _Waiting(root, progress)
+        self._waiting[waits] = _ReplicaWaiter(root, progress)
         try:
             self._copies.hurry(self._bus.loop.time(), all_nodes=True)
             self._tick()
@@ -138,7 +138,7 @@ class Replicas:
     # -- the store -------------------------------------------------------------------------------------------------
 
     @property
-    def _copies(self) -> Copies | None:
+    def _copies(self) -> ReplicationMachine | None:
         return self._keeping.copies
 
     def _begin(self, work: Coroutine[Any, Any, object]) -> None:
@@ -170,9 +170,9 @@ class Replicas:
         self._tick()
         return True
 
-    def _made(self, own: Holdings) -> Copies:
+    def _made(self, own: LocalInventory) -> ReplicationMachine:
         now = self._bus.loop.time()
-        return Copies(own, self._bus.inbox, allowed=self._may_read, chance=random.random, now=now)
+        return ReplicationMachine(own, self._bus.inbox, allowed=self._may_read, chance=random.random, now=now)
 
     def _may_read(self, inbox: str, item: Item) -> bool:
         if not item.readers:
@@ -203,7 +203,7 @@ class Replicas:
         """Takes a question that came before `open`."""
         self._talk.asked_all(inbound)
 
-    def asked(self, inbox: str, ask: Ask, store: str) -> None:
+    def asked(self, inbox: str, ask: InventoryQuery, store: str) -> None:
         """A node asks what this store keeps."""
         if self._copies is None:
             self._later(partial(self.asked, inbox, ask, store))
@@ -219,7 +219,7 @@ class Replicas:
             self._copies.reported(inbox, report, self._bus.loop.time())
             self._tick()
 
-    def wanted(self, want: Want) -> None:
+    def wanted(self, want: ReplicaRequest) -> None:
         """A node wants copies in this store."""
         if self._copies is None:
             self._later(partial(self.wanted, want))
@@ -255,13 +255,13 @@ class Replicas:
         self._ticks = loop.call_at(max(copies.due, loop.time() + TURN_S), self._tick)
 
     def _do(self, effect: Effect, store: str) -> None:
-        if isinstance(effect, Ask):
+        if isinstance(effect, InventoryQuery):
             self._talk.ask(effect, store)
-        elif isinstance(effect, Want):
+        elif isinstance(effect, ReplicaRequest):
             self._talk.want(effect)
         elif isinstance(effect, Adopt):
             self._begin(self._try(self._keeping.keep(effect.item)))
-        elif not isinstance(effect, Lacking):
+        elif not isinstance(effect, ReplicaShortage):
             self._begin(self._try(self._keeping.release(effect.item)))
         elif not self._told:
             self._told = True
@@ -273,7 +273,7 @@ class Replicas:
             )
 
 
-class Copying:
+class ReplicaFetcher:
     """One node's.
 
     Args:

@@ -6,16 +6,16 @@ import asyncio
 from collections.abc import Callable
 
 from ..store import BlockStore
-from ._local_inventory import Holdings
-from ._local_store import Shelf
-from ._machine import Copies
-from ._model import Changes, Item, Kept
+from ._local_inventory import LocalInventory
+from ._local_store import ReplicaStore
+from ._machine import ReplicationMachine
+from ._model import Changes, Item, ReplicaState
 
 SLICE = 200
 """Items that are taken over in one go, so that other work is not held up."""
 
 
-class Keeping:
+class StoreSync:
     """One node's. Every method works in threads, one at a time, and raises what the store raises.
 
     Args:
@@ -27,12 +27,14 @@ class Keeping:
         copies: the machine; None before the first look.
     """
 
-    def __init__(self, store: Callable[[], BlockStore], realm: str, make: Callable[[Holdings], Copies]) -> None:
-        self.copies: Copies | None = None
+    def __init__(
+        self, store: Callable[[], BlockStore], realm: str, make: Callable[[LocalInventory], ReplicationMachine]
+    ) -> None:
+        self.copies: ReplicationMachine | None = None
         self._store = store
         self._realm = realm
         self._make = make
-        self._shelf: Shelf | None = None
+        self._shelf: ReplicaStore | None = None
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
 
@@ -42,18 +44,18 @@ class Keeping:
         return self._lock.locked()
 
     async def look(self, *, soon: bool = False) -> None:
-        """Looks what the store keeps; see `Shelf.look`."""
+        """Looks what the store keeps; see `ReplicaStore.look`."""
         async with self._lock:
             if self._shelf is None:
                 store = await asyncio.to_thread(self._store)
-                self._shelf = Shelf(store, self._realm, self._loop.time)
+                self._shelf = ReplicaStore(store, self._realm, self._loop.time)
             changes = await asyncio.to_thread(self._shelf.look, soon=soon)
             if self.copies is None:
-                self.copies = self._make(Holdings(self._shelf.store))
+                self.copies = self._make(LocalInventory(self._shelf.store))
             if changes is not None:
                 await self._take(changes, self.copies)
 
-    async def _take(self, changes: Changes, copies: Copies) -> None:
+    async def _take(self, changes: Changes, copies: ReplicationMachine) -> None:
         copies.own.measure(changes.room, changes.unwanted)
         for key in changes.gone:
             copies.lose(key)
@@ -67,7 +69,7 @@ class Keeping:
         async with self._lock:
             if self._shelf is not None and self.copies is not None:
                 kept = await asyncio.to_thread(self._shelf.keep, item)
-                if kept is Kept.COPY:
+                if kept is ReplicaState.COPY:
                     self.copies.keep(item, kept, self._loop.time())
 
     async def release(self, item: Item) -> None:

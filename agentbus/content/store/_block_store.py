@@ -16,15 +16,15 @@ from . import _garbage_collection as collecting
 from . import _host, _space, _statements
 from . import _trees as trees
 from ._connections import INHERITED
-from ._eviction import Evictor, Reads
+from ._eviction import AccessTimes, Evictor
 from ._index import Index
-from ._leases import Leases
+from ._leases import StoreLeases
 from ._removal import Removal, withdraw, withdrawn
-from ._segments import Descriptor, Place, Segments, failing
-from ._space import Reserve
+from ._segments import BlockLocation, Descriptor, Segments, failing
+from ._space import DiskReserve
 from ._trees import RECOVERED, Tree
 from ._verification import Verification, state_warnings, verify
-from ._writer import Writer
+from ._writer import StoreWriter
 
 SMALLEST, LARGEST = 1 << 20, 256 << 20
 """Bytes of a segment, which otherwise has a sixteenth of the limit."""
@@ -77,16 +77,16 @@ class BlockStore:
             else:
                 (folder / "segments").mkdir(mode=0o700, parents=True, exist_ok=True)
             self._network = _host.network_file_system(folder)
-            self._leases = Leases(folder, network=bool(self._network), read_only=self.read_only)
+            self._leases = StoreLeases(folder, network=bool(self._network), read_only=self.read_only)
             opened.callback(self._leases.close)
             index = partial(Index, folder / "index.db", read_only=self.read_only, shared=self._leases.is_shared())
             # SQLite needs room even to open the index. No reserve is made before the format has been checked.
-            self._index = index() if self.read_only else Reserve(folder / "reserve", read_only=True).lend(index)
+            self._index = index() if self.read_only else DiskReserve(folder / "reserve", read_only=True).lend(index)
             opened.callback(self._index.close)
             parts = self._index, self._segments, self._leases
-            self._writer = Writer(folder, *parts, size=self._segment_size, limit=limit, now_us=self._now_us)
-            self._reads = Reads(self._index, self._now_us)
-            self._reserve = Reserve(folder / "reserve", read_only=self.read_only)
+            self._writer = StoreWriter(folder, *parts, size=self._segment_size, limit=limit, now_us=self._now_us)
+            self._reads = AccessTimes(self._index, self._now_us)
+            self._reserve = DiskReserve(folder / "reserve", read_only=self.read_only)
             if not self.read_only:
                 collecting.tidy(self._index, self._segments)
                 self._leases.prune(lambda: trees.unfinished(self._index))
@@ -252,7 +252,7 @@ class BlockStore:
                 return None
         return None
 
-    def _forget(self, cid: Cid, place: Place) -> None:
+    def _forget(self, cid: Cid, place: BlockLocation) -> None:
         if not self.read_only:
             with suppress(ContentFailed):
                 collecting.forget(self._index, self._segments, {cid.digest: place})
@@ -263,7 +263,7 @@ class BlockStore:
         found = self._open(cid)
         return (found[0], found[1].offset, found[1].length) if found else None
 
-    def _open(self, cid: Cid) -> tuple[Descriptor, Place] | None:
+    def _open(self, cid: Cid) -> tuple[Descriptor, BlockLocation] | None:
         for _ in range(ATTEMPTS):
             if (place := self._writer.place(cid.digest)) is None:
                 return None

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ...errors import ContentInvalid
 from .._cid import MAX_BLOCK, read_number
-from .._dag import Link, decode_node
+from .._dag import DagLink, decode_node
 from .._file_dag import CHUNK
 
 NODE = re.compile(rb"\x12(?:[\x80-\xff]?[\x00-\x7f])\x0a(?:\x24\x01[\x55\x70]|\x22)\x12\x20")
@@ -26,7 +26,7 @@ GUESSES = 256
 """Lengths that are tried backwards from a known block, besides those of its links."""
 
 
-class Found(NamedTuple):
+class CarvedBlock(NamedTuple):
     """A block in a segment."""
 
     digest: bytes
@@ -41,7 +41,7 @@ class Carver:
         self._linked: set[bytes] = set()
         self._sizes: set[int] = set()
 
-    def expect(self, links: tuple[Link, ...]) -> None:
+    def expect(self, links: tuple[DagLink, ...]) -> None:
         """Look for the blocks that a node links to."""
         for link in links:
             if 0 < link.size <= MAX_BLOCK:
@@ -53,14 +53,14 @@ class Carver:
         for _, links in _nodes(data, start, end):
             self.expect(links)
 
-    def carve(self, data: memoryview, start: int, end: int) -> Iterator[Found]:
+    def carve(self, data: memoryview, start: int, end: int) -> Iterator[CarvedBlock]:
         """Blocks that cover a stretch completely."""
         nodes = list(_nodes(data, start, end))
         sizes = sorted(self._sizes)
         at = start
         while at < end:
             following = bisect_left(nodes, at, key=lambda node: node[0].offset)
-            node, links = nodes[following] if following < len(nodes) else (Found(b"", end, 0), ())
+            node, links = nodes[following] if following < len(nodes) else (CarvedBlock(b"", end, 0), ())
             found = node if node.offset == at else self._starting(data, at, end, sizes)
             if found is None:
                 guesses = dict.fromkeys((*(link.size for link in links), CHUNK, *islice(sizes, GUESSES)))
@@ -70,7 +70,7 @@ class Carver:
                 yield found
                 at += found.length
 
-    def _starting(self, data: memoryview, at: int, end: int, sizes: list[int]) -> Found | None:
+    def _starting(self, data: memoryview, at: int, end: int, sizes: list[int]) -> CarvedBlock | None:
         hashed, length = sha256(), 0
         for size in sizes:
             if at + size > end:
@@ -78,10 +78,10 @@ class Carver:
             hashed.update(data[at + length : at + size])
             length = size
             if (digest := hashed.digest()) in self._linked:
-                return Found(digest, at, size)
+                return CarvedBlock(digest, at, size)
         return None
 
-    def _backwards(self, data: memoryview, start: int, end: int, sizes: list[int]) -> Iterator[Found]:
+    def _backwards(self, data: memoryview, start: int, end: int, sizes: list[int]) -> Iterator[CarvedBlock]:
         """Linked blocks from the end of a stretch, and then the rest in pieces."""
         while True:
             tails = (_found(data, end - size, end) for size in sizes if 0 < size <= min(end - start, MAX_BLOCK))
@@ -94,11 +94,11 @@ class Carver:
             yield _found(data, at, min(at + CHUNK, end))
 
 
-def _found(data: memoryview, start: int, end: int) -> Found:
-    return Found(sha256(data[start:end]).digest(), start, end - start)
+def _found(data: memoryview, start: int, end: int) -> CarvedBlock:
+    return CarvedBlock(sha256(data[start:end]).digest(), start, end - start)
 
 
-def _nodes(data: memoryview, at: int, end: int) -> Iterator[tuple[Found, tuple[Link, ...]]]:
+def _nodes(data: memoryview, at: int, end: int) -> Iterator[tuple[CarvedBlock, tuple[DagLink, ...]]]:
     """The nodes with links in a stretch. A node is its links, followed by one field of data."""
     while match := NODE.search(data, at, end):
         start = at = match.start()

@@ -30,7 +30,7 @@ digests, whose index has 25 MB for a million blocks; what doesn't fit is read fr
 INHERITED = "this content store was opened by the parent process. Start a new node in each forked process"
 
 
-class Connections:
+class IndexConnections:
     """Opens connections on demand. Any thread may use it.
 
     Args:
@@ -166,7 +166,7 @@ class Connections:
         self.writing, self._state = Lock(), Condition(Lock())
 
 
-_all: WeakSet[Connections] = WeakSet()
+_all: WeakSet[IndexConnections] = WeakSet()
 _registry = Lock()
 
 

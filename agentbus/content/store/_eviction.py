@@ -11,10 +11,10 @@ from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Cid
 from ._garbage_collection import Collection, reclaim, sweep
 from ._index import Index
-from ._leases import Leases
+from ._leases import StoreLeases
 from ._segments import Segments, failing
-from ._space import Disk, Reserve, evictable_bytes
-from ._writer import Writer
+from ._space import DiskMonitor, DiskReserve, evictable_bytes
+from ._writer import StoreWriter
 
 NOTED = 256
 """Blocks after which the index is told which of them are roots."""
@@ -22,7 +22,7 @@ EVERY_US = 60 * 1_000_000
 """How exact the time of a tree's last use is."""
 
 
-class Reads:
+class AccessTimes:
     """Notes the blocks that this process reads. Whoever reads a tree begins with its root, so only roots count."""
 
     def __init__(self, index: Index, now_us: Callable[[], int]) -> None:
@@ -66,10 +66,10 @@ class Evictor:
         folder: Path,
         index: Index,
         segments: Segments,
-        leases: Leases,
-        writer: Writer,
-        reads: Reads,
-        reserve: Reserve,
+        leases: StoreLeases,
+        writer: StoreWriter,
+        reads: AccessTimes,
+        reserve: DiskReserve,
         *,
         size: int,
         now_us: Callable[[], int],
@@ -83,7 +83,7 @@ class Evictor:
         self._reserve = reserve
         self._size = size
         self._now_us = now_us
-        self._disk = Disk(folder)
+        self._disk = DiskMonitor(folder)
 
     def can_take(self, size: int) -> bool:
         """Whether `size` more bytes fit, if need be after evicting all that may be evicted. Evicts nothing."""

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from ...errors import ContentFailed
 from ._index import BLOCK_ID, Index
-from ._leases import Leases
-from ._segments import Descriptor, Place, Segment, Segments, release
-from ._space import Rules
+from ._leases import StoreLeases
+from ._segments import BlockLocation, Descriptor, Segment, Segments, release
+from ._space import EvictionRules
 from ._trees import COMPLETE, DROPPED, PARTIAL, are_gone, lose, unfinished
 from ._write_batch import is_garbage, record_segments
 
@@ -42,7 +42,7 @@ class Collection:
         self,
         index: Index,
         segments: Segments,
-        leases: Leases,
+        leases: StoreLeases,
         *,
         size: int,
         now_us: int,
@@ -78,9 +78,9 @@ class Collection:
         index.shrink()
 
     @contextmanager
-    def _choosing(self) -> Generator[tuple[Connection, Rules]]:
+    def _choosing(self) -> Generator[tuple[Connection, EvictionRules]]:
         with self._leases.frozen() as leased, self._index.changing() as db:
-            yield db, Rules(db, leased, self._now_us)
+            yield db, EvictionRules(db, leased, self._now_us)
 
     def _drop_stale(self) -> None:
         """Drops trees that have expired, additions that were killed, and downloads that were left for a day."""
@@ -232,10 +232,10 @@ def _move(
     """Copies blocks, and then tells the index. What the file lacks is forgotten. Returns False if the disk can't read a
     block now: then nothing was changed."""
     moved: list[tuple[int, int, int, int]] = []
-    damaged: dict[bytes, Place] = {}
+    damaged: dict[bytes, BlockLocation] = {}
     written: dict[int, Segment] = {}
     for block, digest, *where in rows:
-        place = Place(*where)
+        place = BlockLocation(*where)
         data = source.read(place)
         if data is None:
             return False
@@ -258,7 +258,7 @@ def _move(
     return True
 
 
-def forget(index: Index, segments: Segments, damaged: dict[bytes, Place]) -> None:
+def forget(index: Index, segments: Segments, damaged: dict[bytes, BlockLocation]) -> None:
     """Removes blocks that were found damaged at these places from the index, and segments whose files are gone."""
     gone = [(number,) for number in {place.segment for place in damaged.values()} if segments.open(number) is None]
     with index.changing() as db:
@@ -266,6 +266,6 @@ def forget(index: Index, segments: Segments, damaged: dict[bytes, Place]) -> Non
         db.executemany("DELETE FROM segments WHERE number = ? AND used = 0", gone)
 
 
-def _lose(db: Connection, damaged: dict[bytes, Place]) -> None:
+def _lose(db: Connection, damaged: dict[bytes, BlockLocation]) -> None:
     query = f"{BLOCK_ID} AND segment = ?2 AND offset = ?3"
     lose(db, [row for digest, place in damaged.items() for row in db.execute(query, (digest, *place[:2]))])

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import ContentFailed, ContentStoreFull
 from . import _host, _statements
-from ._connections import Connections
-from ._segments import Descriptor, Place, alone, open_or_create, sync_folder
+from ._connections import IndexConnections
+from ._segments import BlockLocation, Descriptor, alone, open_or_create, sync_folder
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -84,7 +84,7 @@ class Index:
     def __init__(self, path: Path, *, read_only: bool = False, shared: bool = False) -> None:
         self._path = path
         self._generation: Descriptor | None = None
-        self._connections = Connections(path, read_only=read_only)
+        self._connections = IndexConnections(path, read_only=read_only)
         try:
             if read_only:
                 self._check_version(self.value("PRAGMA user_version"))
@@ -255,10 +255,10 @@ class Index:
             db.execute("UPDATE meta SET value = ? WHERE name = 'next tree'", (first + count,))
             return first
 
-    def find(self, digest: bytes) -> Place | None:
+    def find(self, digest: bytes) -> BlockLocation | None:
         """Where a block is."""
         row = self.row(FIND, digest)
-        return Place(*row) if row else None
+        return BlockLocation(*row) if row else None
 
     def length(self, segment: int) -> int | None:
         """The committed bytes of a segment; None if the index does not know the segment."""

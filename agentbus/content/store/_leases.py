@@ -32,7 +32,7 @@ HEARTBEAT_S, SILENT_S = 10.0, 90.0
 """Locks may not reach other machines. On a network file system, an owner also touches its file regularly."""
 
 
-class Leased(NamedTuple):
+class LeaseSnapshot(NamedTuple):
     """The leases of all processes."""
 
     read: list[Cid]
@@ -40,7 +40,7 @@ class Leased(NamedTuple):
     """Trees whose writers have ended."""
 
 
-class Leases:
+class StoreLeases:
     """The leases of one open store. On a disk without room for them, leases are left out.
 
     Args:
@@ -154,16 +154,16 @@ class Leases:
     # -- all processes ---------------------------------------------------------------------------------------------
 
     @contextmanager
-    def frozen(self) -> Generator[Leased]:
+    def frozen(self) -> Generator[LeaseSnapshot]:
         """The leases of all processes. No lease is taken until the block ends."""
         with self._gate(exclusive=True):
             yield self.current()
 
-    def current(self) -> Leased:
+    def current(self) -> LeaseSnapshot:
         """The leases of all processes, which may change at any time."""
         live, dead = self._keys()
         read = [Cid.read(bytes.fromhex(key.removeprefix(READ)))[0] for key in live if key.startswith(READ)]
-        return Leased(
+        return LeaseSnapshot(
             read, {int(key.removeprefix(TREE)) for key, _ in dead if key.startswith(TREE) and key not in live}
         )
 
@@ -227,7 +227,7 @@ class Leases:
         return self._folder / f"{key}.{owner or self._owner}"
 
 
-_open: WeakSet[Leases] = WeakSet()
+_open: WeakSet[StoreLeases] = WeakSet()
 
 
 def _after_fork_in_child() -> None:

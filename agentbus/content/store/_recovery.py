@@ -14,13 +14,13 @@ from hashlib import sha256
 
 from ...errors import ContentInvalid
 from .._cid import DAG_PB, RAW, Cid, cid_of
-from .._dag import Link, decode_node, links
+from .._dag import DagLink, decode_node, links
 from . import _trees as trees
-from ._carving import Carver, Found
+from ._carving import CarvedBlock, Carver
 from ._garbage_collection import sweep
 from ._index import BLOCK_ID, STALE, Index
 from ._removal import REMOVED
-from ._segments import Place, Segments
+from ._segments import BlockLocation, Segments
 from ._trees import COMPLETE, DROPPED, HOLDERS, PARTIAL, RECOVERED, Tree
 from ._write_batch import enter, is_garbage, record_lengths
 
@@ -103,17 +103,17 @@ class Recovery:
         data = b"" if descriptor is None else mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         yield memoryview(data), self._index.length(number) or 0
 
-    def _listed(self, number: int, data: memoryview, start: int) -> Iterator[Found]:
+    def _listed(self, number: int, data: memoryview, start: int) -> Iterator[CarvedBlock]:
         for digest, offset, length in self._segments.listed(number):
             if offset >= start and sha256(data[offset : offset + length]).digest() == digest:
-                yield Found(digest, offset, length)
+                yield CarvedBlock(digest, offset, length)
 
     def _enter(self, number: int, staging: int, carver: Carver) -> None:
         with self._unknown(number) as (data, start):
             found = list(self._listed(number, data, start))
             for begin, end in _gaps(found, start, len(data)):
                 found += carver.carve(data, begin, end)
-            places = {digest: Place(number, offset, length) for digest, offset, length in found}
+            places = {digest: BlockLocation(number, offset, length) for digest, offset, length in found}
             with self._index.changing(counted=True) as db:
                 record_lengths(db, [(number, len(data))])
                 enter(db, places, [(digest, staging) for digest in places])
@@ -144,7 +144,7 @@ class Recovery:
             return None
         return descriptor.read(place._replace(length=min(place.length, most or place.length)))
 
-    def _links(self, digest: bytes) -> tuple[Link, ...] | None:
+    def _links(self, digest: bytes) -> tuple[DagLink, ...] | None:
         """The links of a block; None if the block is not a node."""
         if self._read(digest, 1) in (b"\x0a", b"\x12"):
             with suppress(ContentInvalid):
@@ -174,13 +174,13 @@ class Recovery:
                 (segment,) = db.execute(
                     f"SELECT segment FROM blocks WHERE id = ({BLOCK_ID})", (root.digest,)
                 ).fetchone()
-                enter(db, {EMPTY.digest: Place(segment, 0, 0)}, [])
+                enter(db, {EMPTY.digest: BlockLocation(segment, 0, 0)}, [])
             enter(db, {}, [(cid.digest, number) for cid in seen])
             trees.note_lost(db, [(number, digest) for digest in missing])
         return tree
 
 
-def _gaps(found: list[Found], start: int, end: int) -> list[tuple[int, int]]:
+def _gaps(found: list[CarvedBlock], start: int, end: int) -> list[tuple[int, int]]:
     """The stretches between `start` and `end` that no block covers."""
     gaps: list[tuple[int, int]] = []
     for offset, length in (*sorted((each.offset, each.length) for each in found), (end, 0)):

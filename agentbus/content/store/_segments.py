@@ -66,7 +66,7 @@ def read_entries(path: Path) -> Iterator[tuple[bytes, int, int]]:
         yield from ENTRY.iter_unpack(data[: len(data) - len(data) % ENTRY.size])
 
 
-class Place(NamedTuple):
+class BlockLocation(NamedTuple):
     """Where a block is."""
 
     segment: int
@@ -81,7 +81,7 @@ class Descriptor(int):
         with suppress(OSError):
             os.close(self)
 
-    def read(self, place: Place) -> bytes | None:
+    def read(self, place: BlockLocation) -> bytes | None:
         """A block's bytes; fewer if the file ends before. None: the disk can't read them now."""
         try:
             return os.pread(self, place.length, place.offset)
@@ -100,10 +100,10 @@ class Segment:
         self._syncing = Lock()
         self._lost: OSError | None = None
 
-    def append(self, digest: bytes, data: Buffer) -> Place:
+    def append(self, digest: bytes, data: Buffer) -> BlockLocation:
         """Adds a block, whole or not at all. Raises `OSError`."""
         view = memoryview(data).cast("B")
-        place = Place(self.number, self.end, len(view))
+        place = BlockLocation(self.number, self.end, len(view))
         at = self.end
         if at == self.start:
             self._manifest.set_pending(at)

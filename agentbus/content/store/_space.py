@@ -12,7 +12,7 @@ from ...errors import ContentStoreFull
 from .._cid import Cid
 from ._host import free_space, give_to_owner
 from ._index import STALE, Index
-from ._leases import Leased
+from ._leases import LeaseSnapshot
 from ._trees import COMPLETE, DROPPED, HOLDERS, PARTIAL
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ FUTILE_BYTES = 64 << 20
 """The same at most, after an eviction that could not free enough."""
 
 
-class Rules:
+class EvictionRules:
     """Conditions on the table of trees, in SQL.
 
     Attributes:
@@ -45,7 +45,7 @@ class Rules:
         evictable: the tree goes if its room is needed.
     """
 
-    def __init__(self, db: Connection, leased: Leased, now_us: int) -> None:
+    def __init__(self, db: Connection, leased: LeaseSnapshot, now_us: int) -> None:
         read: set[int] = set()
         for root in leased.read:
             found = db.execute(f"{HOLDERS} UNION SELECT id FROM trees WHERE root = ?2", (root.digest, root.to_bytes()))
@@ -59,10 +59,10 @@ class Rules:
         )
 
 
-def evictable_bytes(index: Index, leased: Leased, now_us: int, *, exact: bool) -> int:
+def evictable_bytes(index: Index, leased: LeaseSnapshot, now_us: int, *, exact: bool) -> int:
     """Bytes that an eviction can free. Without `exact`, a lower bound that does not visit every block."""
     with index.reading() as db:
-        kept = f"FROM trees WHERE NOT {Rules(db, leased, now_us).evictable}"
+        kept = f"FROM trees WHERE NOT {EvictionRules(db, leased, now_us).evictable}"
         counted = kept if exact else f"{kept} AND state = {PARTIAL}"
         blocks = f"SELECT block FROM members WHERE tree IN (SELECT id {counted})"
         (needed,) = db.execute(f"SELECT total(length) FROM blocks WHERE id IN ({blocks})").fetchone()
@@ -71,14 +71,16 @@ def evictable_bytes(index: Index, leased: Leased, now_us: int, *, exact: bool) -
         return max(int(db.execute("SELECT total(length) FROM segments").fetchone()[0] - needed), 0)
 
 
-def are_kept(index: Index, leased: Leased, now_us: int, cids: Sequence[Cid]) -> list[bool]:
+def are_kept(index: Index, leased: LeaseSnapshot, now_us: int, cids: Sequence[Cid]) -> list[bool]:
     """For each block, whether the store has it and would not evict it."""
     with index.reading() as db:
-        query = f"SELECT 1 FROM trees WHERE id IN ({HOLDERS}) AND NOT {Rules(db, leased, now_us).evictable} LIMIT 1"
+        query = (
+            f"SELECT 1 FROM trees WHERE id IN ({HOLDERS}) AND NOT {EvictionRules(db, leased, now_us).evictable} LIMIT 1"
+        )
         return [db.execute(query, (cid.digest,)).fetchone() is not None for cid in cids]
 
 
-class Disk:
+class DiskMonitor:
     """Watches the free space of a store's disk, which other programs fill as well."""
 
     def __init__(self, folder: Path) -> None:
@@ -110,7 +112,7 @@ class Disk:
         self._unchecked = min(self.free // 2, FUTILE_BYTES)
 
 
-class Reserve:
+class DiskReserve:
     """A file that is deleted when its space is needed, and made again afterwards."""
 
     def __init__(self, path: Path, *, read_only: bool = False) -> None:

@@ -11,7 +11,7 @@ from . import _trees as trees
 from ._garbage_collection import forget
 from ._index import Index
 from ._recovery import Recovery, is_interrupted, unknown_bytes
-from ._segments import Place, Segments, alone
+from ._segments import BlockLocation, Segments, alone
 from ._trees import Tree
 
 PAGE = 1024
@@ -98,7 +98,7 @@ def _is_stale(index: Index) -> bool:
     return index.is_stale() or is_interrupted(index)
 
 
-def _is_intact(segments: Segments, digest: bytes, place: Place) -> bool:
+def _is_intact(segments: Segments, digest: bytes, place: BlockLocation) -> bool:
     """Whether a block can be read and matches its digest."""
     descriptor = segments.open(place.segment)
     data = None if descriptor is None else descriptor.read(place)
@@ -107,13 +107,13 @@ def _is_intact(segments: Segments, digest: bytes, place: Place) -> bool:
 
 def _scan(
     index: Index, segments: Segments, progress: Callable[[int, int], None] | None
-) -> tuple[int, int, dict[bytes, Place]]:
+) -> tuple[int, int, dict[bytes, BlockLocation]]:
     """Read all blocks. Returns their number, their bytes, and the damaged ones by digest."""
     total = int(index.value("SELECT total(used) FROM segments"))
     count = size = 0
-    damaged: dict[bytes, Place] = {}
+    damaged: dict[bytes, BlockLocation] = {}
     for digest, listed in _blocks(index):
-        place: Place | None = listed
+        place: BlockLocation | None = listed
         while place is not None and not _is_intact(segments, digest, place):
             if (moved := index.find(digest)) == place:  # otherwise a collection has moved or removed the block
                 damaged[digest] = place
@@ -125,7 +125,7 @@ def _scan(
     return count, size, damaged
 
 
-def _blocks(index: Index) -> Iterator[tuple[bytes, Place]]:
+def _blocks(index: Index) -> Iterator[tuple[bytes, BlockLocation]]:
     query = f"SELECT id, digest, segment, offset, length FROM blocks WHERE id > ? ORDER BY id LIMIT {PAGE}"
     last = 0
     while True:
@@ -134,5 +134,5 @@ def _blocks(index: Index) -> Iterator[tuple[bytes, Place]]:
         if not rows:
             return
         last = rows[-1][0]
-        for place, digest in sorted((Place(*row[2:]), row[1]) for row in rows):
+        for place, digest in sorted((BlockLocation(*row[2:]), row[1]) for row in rows):
             yield digest, place

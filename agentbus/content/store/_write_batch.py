@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from ...errors import ContentFailed
 from . import _trees as trees
 from ._index import BLOCK_ID, FIND, Index
-from ._segments import Descriptor, Place, Segment, Segments
+from ._segments import BlockLocation, Descriptor, Segment, Segments
 
 if TYPE_CHECKING:
     from sqlite3 import Connection
@@ -31,15 +31,15 @@ WRITTEN = 4
 
 
 @dataclass(slots=True)
-class Batch:
+class WriteBatch:
     """Everything that goes into the index at once."""
 
     begun: dict[int, trees.Tree] = field(default_factory=dict[int, trees.Tree])
     members: list[tuple[int, bytes]] = field(default_factory=list[tuple[int, bytes]])
     """Tree and digest."""
-    blocks: dict[bytes, Place] = field(default_factory=dict[bytes, Place])
+    blocks: dict[bytes, BlockLocation] = field(default_factory=dict[bytes, BlockLocation])
     """Those written."""
-    found: dict[bytes, Place] = field(default_factory=dict[bytes, Place])
+    found: dict[bytes, BlockLocation] = field(default_factory=dict[bytes, BlockLocation])
     """Those that were there, and where."""
     repaired: set[bytes] = field(default_factory=set[bytes])
     """Those written because the stored bytes were damaged."""
@@ -82,14 +82,14 @@ class Batch:
         self.opened.clear()
 
 
-def put(batch: Batch, index: Index, segments: Segments, size: int, digest: bytes, data: Buffer) -> Place:
+def put(batch: WriteBatch, index: Index, segments: Segments, size: int, digest: bytes, data: Buffer) -> BlockLocation:
     """Writes a block into the batch's segment, or into the next when it has reached `size`. Raises `OSError`."""
     if not batch.segments or batch.segments[-1].end >= size:
         batch.segments.append(_next(batch, index, segments, size))
     return batch.segments[-1].append(digest, data)
 
 
-def _next(batch: Batch, index: Index, segments: Segments, size: int) -> Segment:
+def _next(batch: WriteBatch, index: Index, segments: Segments, size: int) -> Segment:
     taken = {segment.number for segment in batch.segments}
     with index.reading() as db:
         rows = db.execute("SELECT number FROM segments WHERE length < ?", (size,)).fetchall()
@@ -108,7 +108,7 @@ def is_garbage(index: Index, segments: Segments, number: int) -> bool:
     return segments.pending(number) == (index.length(number) or 0) and not index.is_stale()
 
 
-def discard(batch: Batch, index: Index, segments: Segments) -> None:
+def discard(batch: WriteBatch, index: Index, segments: Segments) -> None:
     """Removes what was written in a batch that is not committed."""
     for segment in batch.segments:
         segment.cut(segment.start)
@@ -119,7 +119,7 @@ def discard(batch: Batch, index: Index, segments: Segments) -> None:
     batch.release()
 
 
-def record(batch: Batch, index: Index, write: Callable[[bytes, bytes], Place], now_us: int) -> None:
+def record(batch: WriteBatch, index: Index, write: Callable[[bytes, bytes], BlockLocation], now_us: int) -> None:
     """Makes everything in the batch known. Its segments are on the disk already. What is not there any more, or is
     damaged, is in `batch.failed` afterwards.
 
@@ -156,7 +156,9 @@ def record(batch: Batch, index: Index, write: Callable[[bytes, bytes], Place], n
         segment.committed()
 
 
-def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[bytes, bytes], Place]) -> set[bytes]:
+def _restore(
+    db: Connection, batch: WriteBatch, wanted: set[bytes], write: Callable[[bytes, bytes], BlockLocation]
+) -> set[bytes]:
     """Writes those blocks anew that were there, and have been collected since. Returns those that are damaged."""
     lost: set[bytes] = set()
     restored = False
@@ -176,7 +178,7 @@ def _restore(db: Connection, batch: Batch, wanted: set[bytes], write: Callable[[
     return lost
 
 
-def _add(db: Connection, batch: Batch, members: list[tuple[bytes, int]]) -> None:
+def _add(db: Connection, batch: WriteBatch, members: list[tuple[bytes, int]]) -> None:
     record_segments(db, batch.segments)
     new = sorted({digest for digest, _ in members} & batch.blocks.keys())
     enter(db, {digest: batch.blocks[digest] for digest in new}, members)
@@ -186,7 +188,7 @@ def _add(db: Connection, batch: Batch, members: list[tuple[bytes, int]]) -> None
     )
 
 
-def enter(db: Connection, blocks: Mapping[bytes, Place], members: list[tuple[bytes, int]]) -> None:
+def enter(db: Connection, blocks: Mapping[bytes, BlockLocation], members: list[tuple[bytes, int]]) -> None:
     """Adds blocks that the index lacks, and adds blocks to trees, including the trees that had lost them."""
     db.executemany(
         f"INSERT INTO blocks(digest, segment, offset, length) SELECT ?1, ?2, ?3, ?4 WHERE NOT EXISTS ({BLOCK_ID})",

@@ -13,10 +13,10 @@ from .._cid import Buffer, Cid
 from . import _trees as trees
 from ._garbage_collection import sweep
 from ._index import Index
-from ._leases import Leases
-from ._segments import Descriptor, Place, Segments, failure
+from ._leases import StoreLeases
+from ._segments import BlockLocation, Descriptor, Segments, failure
 from ._trees import Tree
-from ._write_batch import Batch, discard, put, record
+from ._write_batch import WriteBatch, discard, put, record
 
 IDS = 1 << 14
 """Numbers of trees that a process takes at once. Each time is a transaction, after which SQLite's other connections
@@ -25,7 +25,7 @@ MARGIN = 32
 """A process that has written this part of the limit looks again how much room others have left."""
 
 
-class Writer:
+class StoreWriter:
     """What `BlockStore` does to add blocks; see there.
 
     Args:
@@ -38,7 +38,7 @@ class Writer:
         folder: Path,
         index: Index,
         segments: Segments,
-        leases: Leases,
+        leases: StoreLeases,
         *,
         size: int,
         limit: int,
@@ -53,7 +53,7 @@ class Writer:
         self._now_us = now_us
         self._committing = Lock()  # taken before the other one
         self._lock = Lock()  # of what follows
-        self._batches = [Batch()]  # the last one is written, those before it are being committed
+        self._batches = [WriteBatch()]  # the last one is written, those before it are being committed
         self._ids = range(0)
         self._failed: set[int] = set()
         self._room = self._unmeasured = 0
@@ -116,7 +116,7 @@ class Writer:
             self.commit()
         return True
 
-    def _put(self, batch: Batch, digest: bytes, data: Buffer) -> bool:
+    def _put(self, batch: WriteBatch, digest: bytes, data: Buffer) -> bool:
         length = memoryview(data).nbytes
         self._unmeasured += length
         if self._unmeasured > self._limit // MARGIN:
@@ -131,7 +131,7 @@ class Writer:
         batch.size += length
         return True
 
-    def place(self, digest: bytes) -> Place | None:
+    def place(self, digest: bytes) -> BlockLocation | None:
         """Where a block is, committed or not."""
         for batch in tuple(self._batches):
             if place := batch.blocks.get(digest):
@@ -156,7 +156,7 @@ class Writer:
             if not mine.done:
                 with self._lock:
                     if not mine.empty:
-                        self._batches.append(Batch())
+                        self._batches.append(WriteBatch())
                     waiting = self._batches[:-1]
                 for batch in waiting:
                     self._settle(batch)
@@ -166,8 +166,8 @@ class Writer:
         if mine.error:
             raise mine.error
 
-    def _settle(self, batch: Batch) -> None:
-        def write(digest: bytes, data: bytes) -> Place:
+    def _settle(self, batch: WriteBatch) -> None:
+        def write(digest: bytes, data: bytes) -> BlockLocation:
             return put(batch, self._index, self._segments, self._size, digest, data)
 
         for tree in batch.begun.values():
@@ -210,7 +210,7 @@ class Writer:
                 batch.dropped.add(tree)
             last = self._batches[-1]
             if idle := last.idle:
-                self._batches[-1] = Batch()
+                self._batches[-1] = WriteBatch()
         if idle:
             discard(last, self._index, self._segments)
         with self._committing:  # one that had begun may still add it
@@ -225,7 +225,7 @@ class Writer:
         self.measure()
 
 
-def _has_bytes(segment: Descriptor | None, place: Place, data: Buffer) -> bool:
+def _has_bytes(segment: Descriptor | None, place: BlockLocation, data: Buffer) -> bool:
     """Whether a stored block is intact. Comparing is several times faster than hashing."""
     stored = None if segment is None else segment.read(place)
     return stored is not None and len(stored) == memoryview(data).nbytes and stored.startswith(data)

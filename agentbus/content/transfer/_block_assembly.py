@@ -58,7 +58,7 @@ def _slab() -> memoryview:
     return memoryview(memory)
 
 
-class Partial:
+class PartialBlock:
     """What is known of a block that is wanted.
 
     The pieces that have come, or were asked for, are bits of a number, one for each `UNIT` bytes.

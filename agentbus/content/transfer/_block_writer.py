@@ -9,7 +9,7 @@ from typing import Any
 
 from .._cid import Cid
 from ..store import BlockStore, Tree
-from ._missing_blocks import Checked, Walk
+from ._missing_blocks import CheckedBlock, MissingBlockWalk
 from ._model import Block
 
 THREADS = 2
@@ -24,7 +24,7 @@ SAVE_S = 1.0
 """Seconds after which blocks are made durable, however few: a sudden end costs no more than that."""
 
 
-class Keeper:
+class BlockWriter:
     """One download's.
 
     Args:
@@ -41,9 +41,9 @@ class Keeper:
         self._name = name
         self._news = news
         self._loop = asyncio.get_running_loop()
-        self._walk = Walk(store, tree, number)
+        self._walk = MissingBlockWalk(store, tree, number)
         self._came: deque[Block] = deque()
-        self._checked: list[Checked] = []
+        self._checked: list[CheckedBlock] = []
         self._checks: set[asyncio.Task[None]] = set()
         self._saving: asyncio.Task[None] | None = None
         self._synced = 0  # what was there when the last sync began
@@ -70,8 +70,8 @@ class Keeper:
         self._came.append(block)
         self._begin_checks()
 
-    def checked(self) -> list[Checked]:
-        """The blocks that were checked since the last call. Raises what `Walk.check` has raised."""
+    def checked(self) -> list[CheckedBlock]:
+        """The blocks that were checked since the last call. Raises what `MissingBlockWalk.check` has raised."""
         if self._error is not None:
             raise self._error
         checked, self._checked = self._checked, []

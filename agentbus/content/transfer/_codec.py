@@ -14,7 +14,7 @@ from ...errors import ContentInvalid, SchemaMismatch
 from ...wire.v1.content_pb2 import ContentHeld, ContentPiece, ContentQuery, ContentRequest
 from .._cid import Cid
 from ..provenance._dsse_envelope import MAX_ENVELOPE
-from ._model import Ask, Piece
+from ._model import Piece, PlannedRequest
 
 QUERY: str = ContentQuery.DESCRIPTOR.full_name
 HELD: str = ContentHeld.DESCRIPTOR.full_name
@@ -26,7 +26,7 @@ M = TypeVar("M", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class ProviderRecord:
     """A node has all of some content.
 
     Attributes:
@@ -44,7 +44,7 @@ class Held:
     other_origins: tuple[bytes, ...] = ()
 
 
-class Heard(NamedTuple):
+class MulticastAck(NamedTuple):
     """How far a node has heard what a holder sends to many, and how far beyond that the holder may go on: bytes."""
 
     position: int
@@ -52,7 +52,7 @@ class Heard(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class PieceRequest:
     """Pieces that a node asks for.
 
     Attributes:
@@ -68,7 +68,7 @@ class Request:
     token: str
     first: int
     pieces: tuple[Piece, ...]
-    heard: Heard | None = None
+    heard: MulticastAck | None = None
     more: bool = False
     rejected: Cid | None = None
 
@@ -83,7 +83,7 @@ def read_query(payload: bytes) -> Cid:
     return _cid(_read(ContentQuery, payload).root)
 
 
-def held(told: Held) -> ContentHeld:
+def held(told: ProviderRecord) -> ContentHeld:
     """Tells that this node has some content."""
     root = told.root.to_bytes()
     return ContentHeld(
@@ -96,18 +96,24 @@ def held(told: Held) -> ContentHeld:
     )
 
 
-def read_held(payload: bytes) -> Held:
+def read_held(payload: bytes) -> ProviderRecord:
     """What a node tells of what it has. Raises `SchemaMismatch`."""
     wire = _read(ContentHeld, payload)
     if len(wire.readers) > MOST_READERS:
         raise SchemaMismatch(f"content with {len(wire.readers)} readers: {MOST_READERS} are allowed")
     origin = wire.origin if len(wire.origin) <= MAX_ENVELOPE else b""
     others = tuple(other for other in wire.other_origins if len(other) <= MAX_ENVELOPE)
-    return Held(_cid(wire.root), wire.store, tuple(wire.readers), wire.group, origin, others)
+    return ProviderRecord(_cid(wire.root), wire.store, tuple(wire.readers), wire.group, origin, others)
 
 
 def request(
-    root: Cid, token: str, ask: Ask, heard: Heard | None, *, more: bool = False, rejected: Cid | None = None
+    root: Cid,
+    token: str,
+    ask: PlannedRequest,
+    heard: MulticastAck | None,
+    *,
+    more: bool = False,
+    rejected: Cid | None = None,
 ) -> ContentRequest:
     """Asks for pieces."""
     wire = ContentRequest(root=root.to_bytes(), token=token, first=ask.first, more=more)
@@ -123,7 +129,7 @@ def request(
     return wire
 
 
-def read_request(payload: bytes) -> Request:
+def read_request(payload: bytes) -> PieceRequest:
     """The pieces that a node asks for. Raises `SchemaMismatch`."""
     wire = _read(ContentRequest, payload)
     if len(wire.pieces) > MOST_PIECES or not (wire.token.isascii() and wire.token.isalnum() and len(wire.token) <= 64):
@@ -134,9 +140,9 @@ def read_request(payload: bytes) -> Request:
         if piece.cid:
             cid = _cid(piece.cid)
         pieces.append(Piece(cid, piece.at, piece.length, piece.alone))
-    heard = Heard(wire.heard, wire.room) if wire.listens else None
+    heard = MulticastAck(wire.heard, wire.room) if wire.listens else None
     rejected = _cid(wire.rejected) if wire.rejected else None
-    return Request(root, wire.token, wire.first, tuple(pieces), heard, wire.more, rejected)
+    return PieceRequest(root, wire.token, wire.first, tuple(pieces), heard, wire.more, rejected)
 
 
 def piece_subject(start: str, number: int, size: int | None) -> str:
@@ -172,7 +178,7 @@ def shared_subject(subjects: Subjects, root: Cid, inbox: str = "", piece: Piece 
     return f"{subjects.event(PIECE, str(root))}.{node}.{epoch}.{piece.cid}.{last}"
 
 
-class Shared(NamedTuple):
+class MulticastPiece(NamedTuple):
     """What the subject of a piece tells that many hear. `inbox` is its holder's, `size` that of the block."""
 
     inbox: str
@@ -181,7 +187,7 @@ class Shared(NamedTuple):
     position: int
 
 
-def read_shared(subject: str, data: bytes) -> Shared | None:
+def read_shared(subject: str, data: bytes) -> MulticastPiece | None:
     """The inverse of `shared_subject`; None if it is no such subject."""
     realm, *_, node, epoch, cid, last = subject.split(".")
     marks = last.split("_")
@@ -189,7 +195,7 @@ def read_shared(subject: str, data: bytes) -> Shared | None:
         return None
     at, size, position = map(int, marks)
     try:
-        return Shared(f"{realm}.in.{node}.{epoch}", Piece(_parsed(cid), at, len(data)), size, position)
+        return MulticastPiece(f"{realm}.in.{node}.{epoch}", Piece(_parsed(cid), at, len(data)), size, position)
     except ContentInvalid:
         return None
 

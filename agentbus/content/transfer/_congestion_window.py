@@ -26,7 +26,7 @@ GROWTH = 2
 so long before this shows that membership suspects its node."""
 
 
-class Meter:
+class MulticastWindow:
     """How fast a node hears what a holder sends to many, and so how far the holder may go on before it hears from it.
 
     The holder waits for its listeners, so the rate is `room` in the time that an answer takes, if the link carries
@@ -56,7 +56,7 @@ class Meter:
         self._began_s, self._came = now, 0
 
 
-class Pace:
+class CongestionWindow:
     """One holder's window.
 
     Attributes:

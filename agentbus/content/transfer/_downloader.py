@@ -16,12 +16,12 @@ from ...messaging._port import Port
 from ...messaging._serialization import full_name
 from .._cid import RAW, Cid
 from ..store import BlockStore, Tree
-from ._block_writer import Keeper
-from ._codec import Held, Shared, query, request
+from ._block_writer import BlockWriter
+from ._codec import MulticastPiece, ProviderRecord, query, request
 from ._machine import Download
-from ._missing_blocks import Checked, require_room
-from ._model import Ask, Block
-from ._multicast import Ear
+from ._missing_blocks import CheckedBlock, require_room
+from ._model import Block, PlannedRequest
+from ._multicast import MulticastReceiver
 from ._sources import KNOWN, common
 
 PIECE = 1 << 20
@@ -40,7 +40,7 @@ GONE_S = 15.0
 Progress = Callable[[int, int], None]
 
 
-class Desk(Protocol):
+class DownloadHost(Protocol):
     """What a download needs of its node's exchange."""
 
     @property
@@ -76,10 +76,12 @@ class Fetch:
         holders: what the nodes that have the content have reported, by their inboxes.
     """
 
-    def __init__(self, desk: Desk, root: Cid, port: Port, progress: Progress | None, *, lazy: bool = False) -> None:
+    def __init__(
+        self, desk: DownloadHost, root: Cid, port: Port, progress: Progress | None, *, lazy: bool = False
+    ) -> None:
         self.root = root
         self.lazy = lazy
-        self.holders: dict[str, Held] = {}
+        self.holders: dict[str, ProviderRecord] = {}
         self._desk = desk
         self._port = port
         self._bus = port.bus
@@ -87,10 +89,10 @@ class Fetch:
         self._name = f"{port.source}: fetch {root}"
         self._download = Download(min(PIECE, self._bus.transport.max_payload))
         self._tokens: dict[str, str] = {}
-        self._keeper: Keeper | None = None
-        self._ear: Ear | None = None
+        self._keeper: BlockWriter | None = None
+        self._ear: MulticastReceiver | None = None
         self._news = asyncio.Event()
-        self._told: deque[tuple[str, Held]] = deque()
+        self._told: deque[tuple[str, ProviderRecord]] = deque()
         self._early: list[Block] = []  # what has come before it can be kept
         self._readers: tuple[str, ...] = ()
         self._wanted: dict[Cid, list[asyncio.Future[bytes | None]]] = {}
@@ -161,7 +163,7 @@ class Fetch:
 
     # -- for the exchange ------------------------------------------------------------------------------------------
 
-    def found(self, inbox: str, told: Held) -> None:
+    def found(self, inbox: str, told: ProviderRecord) -> None:
         """A node tells that it has the content."""
         if len(self.holders) < KNOWN:
             self.holders[inbox] = told
@@ -171,9 +173,9 @@ class Fetch:
         else:
             self._admit(inbox, told)
 
-    def _admit(self, inbox: str, told: Held) -> None:
+    def _admit(self, inbox: str, told: ProviderRecord) -> None:
         if self._ear is None and not (self.lazy or self._readers or told.group):
-            self._ear = Ear(self._bus, self.root, self._hear)
+            self._ear = MulticastReceiver(self._bus, self.root, self._hear)
         self._download.found(inbox, told.store, self._bus.loop.time())
         self._ask()
 
@@ -186,7 +188,7 @@ class Fetch:
         """A piece has come."""
         if number == 0 and self._ear is not None:
             self._ear.close()
-            self._send(Ask(holder, 1, ()))
+            self._send(PlannedRequest(holder, 1, ()))
             return
         try:
             block = self._download.take(holder, number, size, data, self._bus.loop.time())
@@ -195,7 +197,7 @@ class Fetch:
             return
         self._came(block)
 
-    def _hear(self, shared: Shared, data: bytes) -> None:
+    def _hear(self, shared: MulticastPiece, data: bytes) -> None:
         """A piece has come that a holder sends to many."""
         now = self._bus.loop.time()
         self._came(self._download.hear(shared.inbox, shared.piece, shared.size, data, now))
@@ -228,7 +230,7 @@ class Fetch:
 
     async def _transfer(self, store: BlockStore, tree: Tree, number: int) -> None:
         self._readers = tree.readers
-        keeper, download = Keeper(store, tree, number, self._name, self._news.set), self._download
+        keeper, download = BlockWriter(store, tree, number, self._name, self._news.set), self._download
         walking = not self.lazy and self.root.codec == RAW
         if walking:
             for cid, size in await keeper.missing(AHEAD):
@@ -305,7 +307,7 @@ class Fetch:
         self._admit(inbox, told)
         return Tree(root=self.root, realm=realm, readers=self._readers, group=told.group, origin=told.origin)
 
-    def _checked(self, checked: Checked) -> None:
+    def _checked(self, checked: CheckedBlock) -> None:
         block, below, _ = checked
         if below is None:
             giver = self._download.bad(block, self._bus.loop.time())
@@ -313,7 +315,7 @@ class Fetch:
                 self._desk.blame(giver, f"a block that does not match its address {block.cid}")
             if len(block.givers) == 1 and (holder := next(iter(block.givers))):
                 self._rejected = True
-                self._send(Ask(holder, 1, ()), last=True, rejected=block.cid)
+                self._send(PlannedRequest(holder, 1, ()), last=True, rejected=block.cid)
             return
         if block.cid in self._wanted:
             self._answer(block.cid, bytes(block.data))
@@ -344,7 +346,7 @@ class Fetch:
         if self._ear is not None:
             self._ear.close()
         for holder in list(self._tokens if self._ear is not None else self._expecting):  # else they would wait
-            self._send(Ask(holder, 1, ()), last=True)
+            self._send(PlannedRequest(holder, 1, ()), last=True)
         self._desk.left(self, list(self._tokens.values()))
         error = None if task.cancelled() else task.exception()
         if task.cancelled():
@@ -368,9 +370,9 @@ class Fetch:
         if self._ear is not None:
             for source in self._download.sources:
                 if self._ear.behind(source.inbox):
-                    self._send(Ask(source.inbox, 1, ()))
+                    self._send(PlannedRequest(source.inbox, 1, ()))
 
-    def _send(self, ask: Ask, *, last: bool = False, rejected: Cid | None = None) -> None:
+    def _send(self, ask: PlannedRequest, *, last: bool = False, rejected: Cid | None = None) -> None:
         token = self._tokens.get(ask.holder)
         if token is None:
             token = self._tokens[ask.holder] = secrets.token_hex(12)

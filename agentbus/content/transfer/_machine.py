@@ -13,10 +13,10 @@ from collections import deque
 from collections.abc import Iterable
 
 from .._cid import Cid
-from ._block_assembly import Buffers, Partial
-from ._model import Ask, Block, Piece
+from ._block_assembly import Buffers, PartialBlock
+from ._model import Block, Piece, PlannedRequest
 from ._retransmission import forget_lost, is_silent, probe, relieve
-from ._sources import Asked, Source, Sources
+from ._sources import PendingPiece, Source, Sources
 
 MOST_PIECES = 256
 """Pieces in one request."""
@@ -34,9 +34,9 @@ class Download:
 
     def __init__(self, largest: int) -> None:
         self._largest = largest
-        self._parts: dict[Cid, Partial] = {}
-        self._next: deque[Partial] = deque()
-        self._checked: dict[Cid, Partial] = {}
+        self._parts: dict[Cid, PartialBlock] = {}
+        self._next: deque[PartialBlock] = deque()
+        self._checked: dict[Cid, PartialBlock] = {}
         self._buffers = Buffers()
         self.sources = Sources()
 
@@ -65,7 +65,7 @@ class Download:
         if part is None:
             if cid in self._checked:
                 return
-            part = self._parts[cid] = Partial(cid, size, self._buffers)
+            part = self._parts[cid] = PartialBlock(cid, size, self._buffers)
         elif not first or part.source is not None:
             return
         if first:
@@ -106,13 +106,13 @@ class Download:
 
     # -- pieces ----------------------------------------------------------------------------------------------------
 
-    def ask(self, now: float, room: int) -> list[Ask]:
+    def ask(self, now: float, room: int) -> list[PlannedRequest]:
         """What to ask for now.
 
         Args:
             room: bytes that may be on their way in all.
         """
-        asks: list[Ask] = []
+        asks: list[PlannedRequest] = []
         room -= self.flying + sum(part.size for part in self._checked.values())  # else memory fills with what waits
         for source in self.sources:
             pace = source.pace
@@ -127,7 +127,7 @@ class Download:
             first = source.number
             while free >= length and len(pieces) < MOST_PIECES and (found := self._choose(source, length)) is not None:
                 part, piece = found
-                source.asked[source.number] = Asked(part, piece, now, pace.came)
+                source.asked[source.number] = PendingPiece(part, piece, now, pace.came)
                 source.number += 1
                 pace.flying += piece.length
                 free -= piece.length
@@ -136,10 +136,10 @@ class Download:
             if pieces:
                 for number in range(first, source.number):
                     source.asked[number].full = free < length
-                asks.append(Ask(source.inbox, first, tuple(pieces)))
+                asks.append(PlannedRequest(source.inbox, first, tuple(pieces)))
         return asks
 
-    def _choose(self, source: Source, length: int) -> tuple[Partial, Piece] | None:
+    def _choose(self, source: Source, length: int) -> tuple[PartialBlock, Piece] | None:
         """The next piece for a holder: of the blocks that it has begun, then of the next one."""
         while source.parts:
             part = source.parts[0]
@@ -222,12 +222,12 @@ class Download:
                     source.pace.take(asked.piece.length, now - asked.asked_s, asked.came, full=asked.full)
         return self._came(part, block, not piece.at)
 
-    def _answered(self, source: Source, asked: Asked, now: float) -> None:
+    def _answered(self, source: Source, asked: PendingPiece, now: float) -> None:
         source.heard_s = now
         source.answered_s = max(source.answered_s, asked.asked_s)
         source.pace.take(asked.piece.length, now - asked.asked_s, asked.came, full=asked.full)
 
-    def _came(self, part: Partial, block: Block | None, first: bool) -> Block | None:
+    def _came(self, part: PartialBlock, block: Block | None, first: bool) -> Block | None:
         if block is not None:
             self._checked[part.cid] = self._parts.pop(part.cid)
         elif part.source is not None and first:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ...errors import ContentStoreFull
 from .._cid import RAW, Cid, cid_of
-from .._dag import Link, links
+from .._dag import DagLink, links
 from ..store import BlockStore, Tree
 from ._model import Block
 
@@ -22,15 +22,15 @@ SMALL = 1 << 16
 """Nodes and smaller blocks that are fetched on demand evict nothing, because the download may yet be refused."""
 
 
-class Checked(NamedTuple):
+class CheckedBlock(NamedTuple):
     """A block that was checked. `below` are the links in it; None: it is not what its address says."""
 
     block: Block
-    below: Sequence[Link] | None
+    below: Sequence[DagLink] | None
     stored: bool = True
 
 
-class Walk:
+class MissingBlockWalk:
     """Visits the blocks of some content, in the order of a file's bytes.
 
     Args:
@@ -62,7 +62,7 @@ class Walk:
         """Whether all blocks were visited."""
         return not self._left
 
-    def check(self, blocks: Sequence[Block]) -> list[Checked]:
+    def check(self, blocks: Sequence[Block]) -> list[CheckedBlock]:
         """Checks blocks that came, and writes the good ones. Several threads may call it at once: most of the time goes
         to SHA-256, which runs in parallel.
 
@@ -70,13 +70,13 @@ class Walk:
             ContentInvalid: a block is what its address says, and no content.
             ContentStoreFull.
         """
-        checked: list[Checked] = []
+        checked: list[CheckedBlock] = []
         for block in blocks:
-            below: Sequence[Link] | None = None
+            below: Sequence[DagLink] | None = None
             stored = False
             if cid_of(block.cid.codec, block.data) == block.cid:
                 below, stored = links(block.cid, block.data), self._write(block)
-            checked.append(Checked(block, below, stored))
+            checked.append(CheckedBlock(block, below, stored))
         return checked
 
     def _write(self, block: Block) -> bool:
@@ -85,7 +85,7 @@ class Walk:
             return True
         return self._store.write_if_room(self._number, block.cid, block.data)
 
-    def take(self, checked: Checked) -> None:
+    def take(self, checked: CheckedBlock) -> None:
         """A block was checked. If the walk has asked for it, those below it are to be visited."""
         cid, size = checked.block.cid, len(checked.block.data)
         if checked.below is None:
@@ -116,7 +116,7 @@ class Walk:
                     missing.append((cid, size))
         return missing
 
-    def _there(self, cid: Cid, size: int, below: Sequence[Link]) -> None:
+    def _there(self, cid: Cid, size: int, below: Sequence[DagLink]) -> None:
         self.done += size
         if cid == self._root:
             self.total = size + sum(link.size for link in below)
@@ -127,7 +127,7 @@ class Walk:
         trusted = self._trusting or cid in self.extra
         if not (trusted or any(map(self._may_share, self._store.holds(cid, self._tree.realm)))):
             return False
-        below: Sequence[Link] = ()
+        below: Sequence[DagLink] = ()
         if cid.codec != RAW or not size:  # no link gives the size of a root
             data = self._store.get(cid)
             if data is None:
@@ -160,7 +160,7 @@ async def require_room(store: BlockStore, root: Cid, block: Callable[[Cid], Awai
     seen, nodes, needed, checked = {root}, [root], 0, 0
     while nodes:
         some, nodes = nodes[-NODES_AT_ONCE:], nodes[:-NODES_AT_ONCE]
-        leaves: list[Link] = []
+        leaves: list[DagLink] = []
         for cid, data in zip(some, await asyncio.gather(*map(block, some)), strict=True):
             for link in links(cid, data):
                 if link.cid not in seen:
@@ -169,7 +169,7 @@ async def require_room(store: BlockStore, root: Cid, block: Callable[[Cid], Awai
                         leaves.append(link)
                     else:
                         nodes.append(link.cid)
-            leaves.append(Link("", len(data), cid))
+            leaves.append(DagLink("", len(data), cid))
         kept = await asyncio.to_thread(store.are_kept, [link.cid for link in leaves])
         needed += sum(link.size for link, is_kept in zip(leaves, kept, strict=True) if not is_kept)
         if needed > 2 * checked or not nodes:  # a check may visit every block of the store

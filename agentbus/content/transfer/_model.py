@@ -26,7 +26,7 @@ def units(at: int, length: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class PlannedRequest:
     """Pieces that are to be asked for.
 
     Attributes:

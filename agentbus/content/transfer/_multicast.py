@@ -14,8 +14,8 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from .._cid import MAX_BLOCK, Cid
-from ._codec import Heard, Shared, read_shared, shared_subject
-from ._congestion_window import Meter
+from ._codec import MulticastAck, MulticastPiece, read_shared, shared_subject
+from ._congestion_window import MulticastWindow
 from ._model import Piece, units
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ REMEMBERED = 1 << 16
 """Blocks of which is known what was sent to all."""
 
 
-class Way(Enum):
+class DeliveryMode(Enum):
     """What to do with a piece that somebody asks for."""
 
     ALONE = auto()
@@ -49,7 +49,7 @@ class Way(Enum):
 
 
 @dataclass(slots=True)
-class Listener:
+class MulticastSubscriber:
     """A receiver that hears what is sent to all.
 
     Attributes:
@@ -67,7 +67,7 @@ class Listener:
     behind_s: float = 0.0
 
 
-class Sharing:
+class MulticastSender:
     """What a holder sends of one content to all that listen.
 
     Attributes:
@@ -76,7 +76,7 @@ class Sharing:
 
     def __init__(self) -> None:
         self.sent = 0
-        self._listeners: dict[str, Listener] = {}
+        self._listeners: dict[str, MulticastSubscriber] = {}
         self._pieces: dict[Cid, list[tuple[int, int]]] = {}
 
     def __len__(self) -> int:
@@ -86,7 +86,7 @@ class Sharing:
         """A receiver listens, and tells how far it has heard."""
         listener = self._listeners.get(receiver)
         if listener is None:
-            self._listeners[receiver] = Listener(self.sent, self.sent, room, now)
+            self._listeners[receiver] = MulticastSubscriber(self.sent, self.sent, room, now)
             return
         listener.heard = max(listener.heard, min(heard, self.sent))
         listener.room = room
@@ -96,7 +96,7 @@ class Sharing:
         """A receiver does not listen."""
         self._listeners.pop(receiver, None)
 
-    def way(self, receiver: str, piece: Piece, heard: int, now: float, ahead: int = 0) -> Way:
+    def way(self, receiver: str, piece: Piece, heard: int, now: float, ahead: int = 0) -> DeliveryMode:
         """How a piece goes to a receiver.
 
         Args:
@@ -106,7 +106,7 @@ class Sharing:
         """
         asker = self._listeners.get(receiver)
         if asker is None or piece.alone or len(self._listeners) < 2:
-            return Way.ALONE
+            return DeliveryMode.ALONE
         missing = units(piece.at, piece.length)
         oldest = self.sent
         for mask, position in reversed(self._pieces.get(piece.cid, ())):
@@ -115,9 +115,9 @@ class Sharing:
                 oldest = position
         if not missing:
             if oldest > max(heard, asker.since):
-                return Way.SENT
+                return DeliveryMode.SENT
             if sum(listener.since >= oldest for listener in self._listeners.values()) < 2:
-                return Way.ALONE  # else others who came late lack it, too
+                return DeliveryMode.ALONE  # else others who came late lack it, too
         held_up = False
         for other, listener in list(self._listeners.items()):
             if now - listener.told_s > GONE_S:
@@ -127,7 +127,7 @@ class Sharing:
             else:
                 listener.behind_s = listener.behind_s or now
                 held_up = True
-        return Way.WAIT if held_up else Way.ALL
+        return DeliveryMode.WAIT if held_up else DeliveryMode.ALL
 
     def slow(self, now: float) -> list[str]:
         """The listeners that have held up the others for too long. They have to leave, and are waited for until they
@@ -152,7 +152,7 @@ class Sharing:
         return self.sent
 
 
-class Ear:
+class MulticastReceiver:
     """One download's.
 
     Args:
@@ -161,12 +161,12 @@ class Ear:
         take: called with each piece and its bytes.
     """
 
-    def __init__(self, bus: Bus, root: Cid, take: Callable[[Shared, bytes], None]) -> None:
+    def __init__(self, bus: Bus, root: Cid, take: Callable[[MulticastPiece, bytes], None]) -> None:
         self._take = take
         self._heard: dict[str, int] = {}
-        self._told: dict[str, Heard] = {}
+        self._told: dict[str, MulticastAck] = {}
         self._loop = bus.loop
-        self._meter = Meter(bus.loop.time())
+        self._meter = MulticastWindow(bus.loop.time())
         pattern = shared_subject(bus.subjects, root)
         self._subscription: Subscription | None = bus.transport.subscribe(pattern, self._receive)
 
@@ -176,11 +176,11 @@ class Ear:
             self._subscription.unsubscribe()
             self._subscription = None
 
-    def tell(self, inbox: str) -> Heard | None:
+    def tell(self, inbox: str) -> MulticastAck | None:
         """What to tell a holder in a request; None when this node does not listen."""
         if self._subscription is None:
             return None
-        told = self._told[inbox] = Heard(self._heard.get(inbox, 0), self._meter.room)
+        told = self._told[inbox] = MulticastAck(self._heard.get(inbox, 0), self._meter.room)
         return told
 
     def behind(self, inbox: str) -> bool:

@@ -14,14 +14,14 @@ from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore
 from ..store._statements import others
-from ._codec import Held, held, read_query
+from ._codec import ProviderRecord, held, read_query
 from ._uploader import Allowed
 
 QUESTIONS = 1024
 """Questions that may wait. Who gets no answer asks again."""
 
 
-class Teller:
+class ProviderResponder:
     """One node's. The arguments are those of `Holder`."""
 
     def __init__(self, port: Port, store: Callable[[], BlockStore], allowed: Allowed) -> None:
@@ -66,14 +66,14 @@ class Teller:
         finally:
             self._telling = None
 
-    def _find(self, root: Cid, inbound: Inbound) -> Held | None:
+    def _find(self, root: Cid, inbound: Inbound) -> ProviderRecord | None:
         store, realm = self._store(), self._bus.subjects.realm
         for tree in store.holds(root, realm):
             if tree.complete and self._allowed(inbound, [tree]):
                 origins = (each.origin for each in store.trees(root=root, realm=realm) if each.complete)
                 origin = next(filter(None, origins), b"")
                 more = others(store.statements(root=root, realm=realm), origin)
-                return Held(root, store.id, tree.readers, tree.group, origin, tuple(more))
+                return ProviderRecord(root, store.id, tree.readers, tree.group, origin, tuple(more))
         return None
 
 

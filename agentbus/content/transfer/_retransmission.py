@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ._block_assembly import Partial
+from ._block_assembly import PartialBlock
 from ._sources import Source
 
 SILENT_S = 2.0
@@ -76,7 +76,7 @@ def _waits_s(source: Source, now: float) -> float:
     return now - next(iter(source.asked.values())).asked_s
 
 
-def _last(source: Source) -> Partial | None:
+def _last(source: Source) -> PartialBlock | None:
     """The block that a holder would bring last."""
     parts = [*(asked.part for asked in source.asked.values()), *source.parts]
     return next((part for part in reversed(parts) if part.source is source and not part.whole), None)

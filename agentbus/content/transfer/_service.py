@@ -11,8 +11,8 @@ from ...messaging._port import Port
 from ._codec import HELD, QUERY, REQUEST, read_held, read_subject
 from ._congestion_window import MOST
 from ._downloader import Fetch, Progress
-from ._provider import Teller
-from ._uploader import Holder
+from ._provider import ProviderResponder
+from ._uploader import Uploader
 
 if TYPE_CHECKING:
     from ...transports._interface import Headers, Subscription
@@ -46,8 +46,8 @@ class Exchange:
         self.blame = blame
         self._bus = bus
         self._used = used
-        self._holder = Holder(port, store, allowed)
-        self._teller = Teller(port, store, allowed)
+        self._holder = Uploader(port, store, allowed)
+        self._teller = ProviderResponder(port, store, allowed)
         self._fetches: dict[Fetch, None] = {}
         self._tokens: dict[str, tuple[Fetch, str]] = {}
         self._questions: Subscription | None = None

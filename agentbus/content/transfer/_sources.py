@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from ._block_assembly import Partial
-from ._congestion_window import Pace
+from ._block_assembly import PartialBlock
+from ._congestion_window import CongestionWindow
 from ._model import Piece
 
 NOBODY = ("?",)
@@ -21,7 +21,7 @@ KNOWN = 64
 
 
 @dataclass(slots=True)
-class Asked:
+class PendingPiece:
     """A piece that was asked for.
 
     Attributes:
@@ -32,7 +32,7 @@ class Asked:
         full: whether the holder's window was full then.
     """
 
-    part: Partial
+    part: PartialBlock
     piece: Piece
     asked_s: float
     came: int
@@ -73,9 +73,9 @@ class Source:
     def __init__(self, inbox: str, store: str, now: float, number: int = 1) -> None:
         self.inbox = inbox
         self.store = store
-        self.pace = Pace()
-        self.asked: dict[int, Asked] = {}
-        self.parts: deque[Partial] = deque()
+        self.pace = CongestionWindow()
+        self.asked: dict[int, PendingPiece] = {}
+        self.parts: deque[PartialBlock] = deque()
         self.number = number
         self.heard_s = now
         self.answered_s = self.probed_s = self.late_s = 0.0

@@ -20,10 +20,10 @@ from ...messaging._port import Port
 from ...observability._loggers import get_logger
 from .._cid import Cid
 from ..store import BlockStore, Tree
-from ._codec import Request, piece_subject, read_request, shared_subject
+from ._codec import PieceRequest, piece_subject, read_request, shared_subject
 from ._congestion_window import MOST
 from ._model import UNIT, Piece
-from ._multicast import Sharing, Way
+from ._multicast import DeliveryMode, MulticastSender
 
 LEASE_IDLE_S = 30.0
 """Seconds without a request after which a download counts as ended."""
@@ -44,7 +44,7 @@ Allowed = Callable[[Inbound, Sequence[Tree]], bool]
 
 
 @dataclass(slots=True)
-class _Asker:
+class _Upload:
     """A download that others run.
 
     Attributes:
@@ -64,7 +64,7 @@ class _Asker:
     more: bool = False
 
 
-class _Wanted(NamedTuple):
+class _ScheduledPiece(NamedTuple):
     """A piece that is to be sent: to all that listen, if it is `shared`."""
 
     number: int
@@ -72,15 +72,15 @@ class _Wanted(NamedTuple):
     shared: bool
 
 
-class _Found(NamedTuple):
+class _LoadedPiece(NamedTuple):
     """Its bytes, and the size of its block; None: the asker does not get it."""
 
-    wanted: _Wanted
+    wanted: _ScheduledPiece
     size: int | None
     data: bytes
 
 
-class Holder:
+class Uploader:
     """One node's.
 
     Args:
@@ -94,8 +94,8 @@ class Holder:
         self._bus = port.bus
         self._store = store
         self._allowed = allowed
-        self._askers: dict[str, _Asker] = {}
-        self._shared: dict[Cid, Sharing] = {}
+        self._askers: dict[str, _Upload] = {}
+        self._shared: dict[Cid, MulticastSender] = {}
         self._news = asyncio.Event()
         self._closed = False
         self._leases = ServedLeases(self._bus.loop)
@@ -138,7 +138,7 @@ class Holder:
             with suppress(AgentBusError):
                 self._bus.transport.send(piece_subject(subject, number, None), b"")
 
-    def _take(self, request: Request, inbound: Inbound) -> None:
+    def _take(self, request: PieceRequest, inbound: Inbound) -> None:
         subject = f"{inbound.inbox}.{request.token}"
         self._hear(subject, request)
         if request.rejected is not None:
@@ -150,7 +150,7 @@ class Holder:
         if asker is None:
             if len(self._askers) >= ASKERS or not request.pieces:
                 return
-            asker = self._askers[subject] = _Asker(subject, request.root, inbound)
+            asker = self._askers[subject] = _Upload(subject, request.root, inbound)
         asker.inbound, asker.more = inbound, request.more
         heard = request.heard.position if request.heard is not None else 0
         for number, piece in enumerate(request.pieces, request.first):
@@ -182,7 +182,7 @@ class Holder:
                     store=str(store.folder),
                 )
 
-    async def _protect(self, asker: _Asker, found: Sequence[_Found]) -> None:
+    async def _protect(self, asker: _Upload, found: Sequence[_LoadedPiece]) -> None:
         """Holds a lease while the asker needs more than was just read. The lease ends before the last piece leaves."""
         needed = asker.more or asker.pieces
         if needed and asker.subject not in self._leases and len(self._leases) < ASKERS and found[0].size is not None:
@@ -190,7 +190,7 @@ class Holder:
         if not (asker.more or asker.pieces):
             self._leases.end(asker.subject)
 
-    def _hear(self, subject: str, request: Request) -> None:
+    def _hear(self, subject: str, request: PieceRequest) -> None:
         """Notes whether an asker also hears what is sent to many."""
         sharing = self._shared.get(request.root)
         if request.heard is None:
@@ -202,7 +202,7 @@ class Holder:
         if sharing is None:
             if len(self._shared) >= SHARED:
                 del self._shared[next(iter(self._shared))]
-            sharing = self._shared[request.root] = Sharing()
+            sharing = self._shared[request.root] = MulticastSender()
         sharing.tell(subject, *request.heard, self._bus.loop.time())
 
     async def _send(self) -> None:
@@ -238,29 +238,29 @@ class Holder:
                 with suppress(AgentBusError):
                     self._bus.transport.send(piece_subject(subject, 0, None), b"")
 
-    def _batch(self, asker: _Asker) -> list[_Wanted]:
+    def _batch(self, asker: _Upload) -> list[_ScheduledPiece]:
         """The next pieces for an asker, without those that are on their way to all."""
-        batch: list[_Wanted] = []
+        batch: list[_ScheduledPiece] = []
         sharing, now = self._shared.get(asker.root), self._bus.loop.time()
         size = ahead = 0
         while asker.pieces and size < BATCH:
             number, piece, heard = asker.pieces[0]
-            way = Way.ALONE if sharing is None else sharing.way(asker.subject, piece, heard, now, ahead)
-            if way is Way.WAIT:
+            way = DeliveryMode.ALONE if sharing is None else sharing.way(asker.subject, piece, heard, now, ahead)
+            if way is DeliveryMode.WAIT:
                 break
             asker.pieces.popleft()
             length = max(piece.length, UNIT)
             asker.waiting -= length
-            if way is not Way.SENT:
+            if way is not DeliveryMode.SENT:
                 size += length
-                ahead += length if way is Way.ALL else 0
-                batch.append(_Wanted(number, piece, way is Way.ALL))
+                ahead += length if way is DeliveryMode.ALL else 0
+                batch.append(_ScheduledPiece(number, piece, way is DeliveryMode.ALL))
         return batch
 
-    def _read(self, inbound: Inbound, batch: Sequence[_Wanted]) -> list[_Found]:
+    def _read(self, inbound: Inbound, batch: Sequence[_ScheduledPiece]) -> list[_LoadedPiece]:
         """Runs in a thread."""
         store, realm, limit = self._store(), self._bus.subjects.realm, self._bus.transport.max_payload
-        found: list[_Found] = []
+        found: list[_LoadedPiece] = []
         last: Cid | None = None
         span: tuple[int, int, int] | None = None
         for_all = False
@@ -272,15 +272,15 @@ class Holder:
                 for_all = any(not (tree.readers or tree.group) for tree in trees)
                 last = cid
             if span is None:
-                found.append(_Found(wanted._replace(shared=False), None, b""))
+                found.append(_LoadedPiece(wanted._replace(shared=False), None, b""))
                 continue
             file, offset, size = span
             count = max(0, min(length, limit, size - at))
             data = os.pread(file, count, offset + at) if count else b""
-            found.append(_Found(wanted._replace(shared=wanted.shared and for_all and count > 0), size, data))
+            found.append(_LoadedPiece(wanted._replace(shared=wanted.shared and for_all and count > 0), size, data))
         return found
 
-    async def _give(self, asker: _Asker, found: Sequence[_Found]) -> None:
+    async def _give(self, asker: _Upload, found: Sequence[_LoadedPiece]) -> None:
         bus = self._bus
         for (number, piece, shared), size, data in found:
             if bus.transport.congested:

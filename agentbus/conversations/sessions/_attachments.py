@@ -20,7 +20,7 @@ from dataclasses import replace
 from ..._validation import shown
 from ...agents._context import Context
 from ...content._add import Addition, add, blocks
-from ...content._backend import Station, leave_store, may_read, open_store
+from ...content._backend import ContentBackend, leave_store, may_read, open_store
 from ...content._cid import Cid
 from ...content._settings import content_folder
 from ...content.store import BlockStore, Tree
@@ -192,7 +192,7 @@ class _Removals:
             work = self._run(_station(ctx), bucket, ctx.me)
             self._tasks[ctx.me] = asyncio.create_task(work, name=f"{ctx.me}: remove attachments")
 
-    async def _run(self, station: Station, bucket: Store, agent: str) -> None:
+    async def _run(self, station: ContentBackend, bucket: Store, agent: str) -> None:
         with suppress(AgentBusError, OSError):  # the next use of an image starts it again
             async with bucket.watch(f"{agent}.{_PLACE}.*") as entries:
                 async for entry in entries:
@@ -269,7 +269,7 @@ def _noted(said: Said, kept: int) -> str:
     return "\n".join(filter(None, [said.text, *[MISSING] * (len(said.images) - kept)]))
 
 
-def _station(ctx: Context) -> Station:
+def _station(ctx: Context) -> ContentBackend:
     return ctx.content._station  # pyright: ignore[reportPrivateUsage]
 
 

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from agentbus.content._cid import RAW, Buffer, Cid, cid_of
-from agentbus.content._dag import Kind, Link, Node
+from agentbus.content._dag import DagLink, DagNode, NodeKind
 from agentbus.content._file_dag import Write, write_node
 from agentbus.content._folder_dag import build_folder
 from agentbus.content.store import BlockStore, Tree
 
-Build = Callable[[Write], Link]
+Build = Callable[[Write], DagLink]
 
 
 def open_store(folder: Path) -> BlockStore:
@@ -39,10 +39,10 @@ def add(
 def piece(data: bytes) -> Build:
     """A file of one block."""
 
-    def build(write: Write) -> Link:
+    def build(write: Write) -> DagLink:
         cid = cid_of(RAW, data)
         write(cid, data)
-        return Link("", len(data), cid)
+        return DagLink("", len(data), cid)
 
     return build
 
@@ -50,8 +50,8 @@ def piece(data: bytes) -> Build:
 def file(*pieces: bytes | Build) -> Build:
     """A file of several blocks, or of other files."""
 
-    def build(write: Write) -> Link:
-        links, sizes = list[Link](), list[int]()
+    def build(write: Write) -> DagLink:
+        links, sizes = list[DagLink](), list[int]()
         for part in pieces:
             size = 0
 
@@ -62,7 +62,7 @@ def file(*pieces: bytes | Build) -> Build:
 
             links.append((piece(part) if isinstance(part, bytes) else part)(write_part))
             sizes.append(size)
-        return write_node(Node(Kind.FILE, tuple(links), size=sum(sizes), sizes=tuple(sizes)), write)
+        return write_node(DagNode(NodeKind.FILE, tuple(links), size=sum(sizes), sizes=tuple(sizes)), write)
 
     return build
 

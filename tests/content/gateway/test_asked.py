@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content.gateway._request import Asked, Declined, read_request
+from agentbus.content.gateway._request import GatewayRefusal, GatewayRequest, read_request
 
 ROOT = cid_of(RAW, b"hello")
 URL = f"/ipfs/{ROOT}"
@@ -13,23 +13,23 @@ CAR = "application/vnd.ipld.car"
 
 
 def test_a_request_for_a_block_names_its_format_in_the_url_or_a_header() -> None:
-    assert read_request(f"{URL}?format=raw") == Asked(root=ROOT)
-    assert read_request(URL, "application/vnd.ipld.raw") == Asked(root=ROOT, location=f"{URL}?format=raw")
-    assert read_request(f"{URL}?format=raw&filename=a%20b", CAR) == Asked(root=ROOT, filename="a b")
+    assert read_request(f"{URL}?format=raw") == GatewayRequest(root=ROOT)
+    assert read_request(URL, "application/vnd.ipld.raw") == GatewayRequest(root=ROOT, location=f"{URL}?format=raw")
+    assert read_request(f"{URL}?format=raw&filename=a%20b", CAR) == GatewayRequest(root=ROOT, filename="a b")
 
 
 @pytest.mark.parametrize(
     ("query", "accept", "asked"),
     [
-        ("", "", Asked(root=ROOT, car=True)),
-        ("&dag-scope=block", "", Asked(root=ROOT, car=True, scope="block")),
-        ("&entity-bytes=0:*", "", Asked(root=ROOT, car=True, scope="entity", span=(0, None))),
-        ("&entity-bytes=-9:-1&dag-scope=all", "", Asked(root=ROOT, car=True, scope="entity", span=(-9, -1))),
-        ("&car-dups=y&car-order=dfs&car-version=1", f"{CAR};dups=n", Asked(root=ROOT, car=True, dups=True)),
-        ("", f"text/html, {CAR}; order=dfs; dups=y", Asked(root=ROOT, car=True, dups=True)),
+        ("", "", GatewayRequest(root=ROOT, car=True)),
+        ("&dag-scope=block", "", GatewayRequest(root=ROOT, car=True, scope="block")),
+        ("&entity-bytes=0:*", "", GatewayRequest(root=ROOT, car=True, scope="entity", span=(0, None))),
+        ("&entity-bytes=-9:-1&dag-scope=all", "", GatewayRequest(root=ROOT, car=True, scope="entity", span=(-9, -1))),
+        ("&car-dups=y&car-order=dfs&car-version=1", f"{CAR};dups=n", GatewayRequest(root=ROOT, car=True, dups=True)),
+        ("", f"text/html, {CAR}; order=dfs; dups=y", GatewayRequest(root=ROOT, car=True, dups=True)),
     ],
 )
-def test_a_request_for_a_car_says_which_blocks(query: str, accept: str, asked: Asked) -> None:
+def test_a_request_for_a_car_says_which_blocks(query: str, accept: str, asked: GatewayRequest) -> None:
     assert read_request(f"{URL}?format=car{query}", accept) == asked
 
 
@@ -37,12 +37,16 @@ def test_the_most_welcome_type_that_there_is_wins() -> None:
     accept = f"{CAR};order=other, {CAR};dups=y;q=0.5, application/vnd.ipld.raw;q=0.7, {CAR};version=2, {CAR};q=0"
     assert not read_request(URL, accept).car
     asked = read_request(f"{URL}/a%2Bb", f"{CAR};order=other, {CAR};dups=y;q=0.5")
-    assert asked == Asked(root=ROOT, path=("a+b",), car=True, dups=True, location=f"{URL}/a%2Bb?format=car&car-dups=y")
+    assert asked == GatewayRequest(
+        root=ROOT, path=("a+b",), car=True, dups=True, location=f"{URL}/a%2Bb?format=car&car-dups=y"
+    )
 
 
 def test_a_path_is_decoded_name_by_name() -> None:
     assert read_request(f"{URL}//%C3%A4/b%20%3F/?format=car").path == ("ä", "b ?")
-    assert read_request(f"{URL}/ä?format=car&filename=ä") == Asked(root=ROOT, path=("ä",), car=True, filename="ä")
+    assert read_request(f"{URL}/ä?format=car&filename=ä") == GatewayRequest(
+        root=ROOT, path=("ä",), car=True, filename="ä"
+    )
     assert read_request(f"{URL.replace('/ipfs/b', '/ipfs/B')}?format=raw").root == ROOT
     assert read_request("/ipfs/bafkqaaa?format=raw").root is None
 
@@ -77,6 +81,6 @@ def test_a_path_is_decoded_name_by_name() -> None:
 def test_a_request_for_nothing_that_there_is_says_what_to_write(
     target: str, accept: str, status: int, text: str
 ) -> None:
-    with pytest.raises(Declined) as declined:
+    with pytest.raises(GatewayRefusal) as declined:
         read_request(target, accept)
     assert (declined.value.status, text in str(declined.value)) == (status, True), declined.value

@@ -12,7 +12,7 @@ from agentbus.content._cid import DAG_PB, Cid
 from agentbus.content._folder_dag import build_folder
 from agentbus.content.gateway import _path_resolution as blocks_module
 from agentbus.content.gateway._path_resolution import PublicBlocks, find, walk
-from agentbus.content.gateway._request import Asked, Declined
+from agentbus.content.gateway._request import GatewayRefusal, GatewayRequest
 from agentbus.content.store import BlockStore
 from agentbus.errors import ContentInvalid
 
@@ -28,7 +28,7 @@ def store(tmp_path: Path) -> Iterator[BlockStore]:
     opened.close()
 
 
-def given(store: BlockStore, root: Cid, asked: Asked) -> list[bytes | str]:
+def given(store: BlockStore, root: Cid, asked: GatewayRequest) -> list[bytes | str]:
     """The blocks of an answer: the data of pieces, and a word for each node."""
     blocks = PublicBlocks(store, "default")
     found = find(blocks, root, asked)
@@ -52,25 +52,25 @@ def given(store: BlockStore, root: Cid, asked: Asked) -> list[bytes | str]:
 def test_a_range_of_bytes_has_the_blocks_that_prove_it(
     store: BlockStore, first: int, last: int | None, pieces: list[bytes]
 ) -> None:
-    asked = Asked(root=None, car=True, scope="entity", span=(first, last))
+    asked = GatewayRequest(root=None, car=True, scope="entity", span=(first, last))
     assert given(store, add(store, ABC), asked) == ["node", *pieces]
 
 
 @pytest.mark.parametrize("span", [(10, None), (10, 12), (-12, -11)])
 def test_a_range_outside_of_a_file_is_refused(store: BlockStore, span: tuple[int, int | None]) -> None:
-    with pytest.raises(Declined, match=r"in the file, which has 10: ask for 0:9") as declined:
-        given(store, add(store, ABC), Asked(root=None, car=True, scope="entity", span=span))
+    with pytest.raises(GatewayRefusal, match=r"in the file, which has 10: ask for 0:9") as declined:
+        given(store, add(store, ABC), GatewayRequest(root=None, car=True, scope="entity", span=span))
     assert declined.value.status == 400
 
 
 def test_an_empty_file_has_a_range_without_bytes(store: BlockStore) -> None:
-    asked = Asked(root=None, car=True, scope="entity", span=(0, None))
+    asked = GatewayRequest(root=None, car=True, scope="entity", span=(0, None))
     assert given(store, add(store, piece(b"")), asked) == [b""]
 
 
 def test_the_scope_says_how_far_an_answer_goes(store: BlockStore) -> None:
     root = add(store, folder(a=ABC, b=folder(c=piece(b"c"))))
-    everything = Asked(root=None, car=True)
+    everything = GatewayRequest(root=None, car=True)
     assert given(store, root, everything) == ["node", "node", b"aaaa", b"bbbb", b"cc", "node", b"c"]
     for scope in ("entity", "block"):
         assert given(store, root, replace(everything, scope=scope)) == ["node"]
@@ -82,7 +82,7 @@ def test_the_scope_says_how_far_an_answer_goes(store: BlockStore) -> None:
 def test_the_entity_of_a_large_folder_is_its_list(store: BlockStore) -> None:
     names = [f"{place:0200}" for place in range(1200)]
     root = add(store, folder(**dict.fromkeys(names, ABC)))
-    asked = Asked(root=None, car=True, scope="entity")
+    asked = GatewayRequest(root=None, car=True, scope="entity")
     listed = given(store, root, asked)
     assert set(listed) == {"node"}
     assert len(listed) > 200
@@ -94,14 +94,14 @@ def test_the_entity_of_a_large_folder_is_its_list(store: BlockStore) -> None:
 def test_blocks_come_once_or_each_time(store: BlockStore) -> None:
     root = add(store, folder(a=ABC, b=ABC, c=file(b"cc", b"cc")))
     once = ["node", "node", b"aaaa", b"bbbb", b"cc", "node"]
-    assert given(store, root, Asked(root=None, car=True)) == once
+    assert given(store, root, GatewayRequest(root=None, car=True)) == once
     each = ["node", *["node", b"aaaa", b"bbbb", b"cc"] * 2, "node", b"cc", b"cc"]
-    assert given(store, root, Asked(root=None, car=True, dups=True)) == each
+    assert given(store, root, GatewayRequest(root=None, car=True, dups=True)) == each
 
 
 def test_a_part_that_was_seen_in_part_is_entered_again(store: BlockStore) -> None:
     root = add(store, file(ABC, ABC))
-    asked = Asked(root=None, car=True, scope="entity", span=(8, 19))
+    asked = GatewayRequest(root=None, car=True, scope="entity", span=(8, 19))
     assert given(store, root, asked) == ["node", "node", b"cc", b"aaaa", b"bbbb"]
 
 
@@ -109,7 +109,7 @@ def test_a_file_of_equal_parts_is_read_as_quickly_as_it_is_sent(store: BlockStor
     part: Build = piece(b"\0" * 1000)
     for _ in range(12):
         part = double(part)
-    many = Asked(root=None, car=True, scope="entity", span=(1, None))
+    many = GatewayRequest(root=None, car=True, scope="entity", span=(1, None))
     assert len(given(store, add(store, part), many)) == 13
 
 
@@ -122,7 +122,15 @@ def test_what_was_sent_is_remembered_on_the_disk_if_it_is_much(
 ) -> None:
     monkeypatch.setattr(blocks_module, "MOST_IN_MEMORY", 3)
     root = add(store, folder(a=ABC, b=ABC, c=file(b"cc", b"d", b"cc")))
-    assert given(store, root, Asked(root=None, car=True)) == ["node", "node", b"aaaa", b"bbbb", b"cc", "node", b"d"]
+    assert given(store, root, GatewayRequest(root=None, car=True)) == [
+        "node",
+        "node",
+        b"aaaa",
+        b"bbbb",
+        b"cc",
+        "node",
+        b"d",
+    ]
 
 
 def test_only_public_content_is_found(store: BlockStore) -> None:
@@ -136,8 +144,8 @@ def test_only_public_content_is_found(store: BlockStore) -> None:
     assert blocks.get(raw(b"shared")) == b"shared"
     for hidden in (secret, raw(b"secret"), raw(b"elsewhere"), raw(b"half")):
         assert blocks.get(hidden) is None
-        with pytest.raises(Declined, match="no public content") as declined:
-            find(blocks, hidden, Asked(root=hidden, car=True))
+        with pytest.raises(GatewayRefusal, match="no public content") as declined:
+            find(blocks, hidden, GatewayRequest(root=hidden, car=True))
         assert declined.value.status == 404
 
 
@@ -155,9 +163,9 @@ def test_a_public_folder_that_names_a_private_file_does_not_open_it(store: Block
     add(store, piece(b"secret"), public=False)
     root = add(store, lambda write: build_folder([piece(b"secret")(lambda *_: None)._replace(name="a")], write))
     with pytest.raises(ContentInvalid, match="missing or not public"):
-        given(store, root, Asked(root=None, car=True))
-    with pytest.raises(Declined, match=r"no 'a' in .*missing or not public"):
-        given(store, root, Asked(root=None, car=True, path=("a",)))
+        given(store, root, GatewayRequest(root=None, car=True))
+    with pytest.raises(GatewayRefusal, match=r"no 'a' in .*missing or not public"):
+        given(store, root, GatewayRequest(root=None, car=True, path=("a",)))
 
 
 @pytest.mark.parametrize(
@@ -168,6 +176,6 @@ def test_a_public_folder_that_names_a_private_file_does_not_open_it(store: Block
     ],
 )
 def test_a_path_to_nothing_says_where_it_ends(store: BlockStore, path: tuple[str, ...], text: str) -> None:
-    with pytest.raises(Declined, match=text) as declined:
-        given(store, add(store, folder(a=ABC)), Asked(root=None, car=True, path=path))
+    with pytest.raises(GatewayRefusal, match=text) as declined:
+        given(store, add(store, folder(a=ABC)), GatewayRequest(root=None, car=True, path=path))
     assert declined.value.status == 404

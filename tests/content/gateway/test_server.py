@@ -18,7 +18,7 @@ from multidict import CIMultiDictProxy
 
 from agentbus.content._car import read_car
 from agentbus.content._cid import Cid
-from agentbus.content._dag import Link
+from agentbus.content._dag import DagLink
 from agentbus.content._file_dag import FileBuilder, Write
 from agentbus.content.gateway import Gateway, serve
 from agentbus.content.store import BlockStore
@@ -59,7 +59,7 @@ async def client(tmp_path: Path) -> AsyncIterator[Client]:
         yield made
 
 
-def large(write: Write) -> Link:
+def large(write: Write) -> DagLink:
     """A file of 24 MiB: more than the buffers of a connection hold."""
     builder = FileBuilder(write)
     for place in range(24):
@@ -165,7 +165,7 @@ async def test_a_web_page_may_ask(client: Client) -> None:
 async def test_an_answer_that_can_not_be_whole_is_cut_off(client: Client) -> None:
     add(client.store, piece(b"secret"), public=False)
 
-    def build(write: Write) -> Link:
+    def build(write: Write) -> DagLink:
         return folder(a=large, b=lambda _: piece(b"secret")(lambda *_: None))(write)
 
     root = add(client.store, build)

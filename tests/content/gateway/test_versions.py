@@ -7,7 +7,7 @@ from pathlib import Path
 
 from agentbus.content._car import frame, read_car, write_header
 from agentbus.content._cid import BASE58, DAG_PB, Cid, CidV0, cid_of
-from agentbus.content._dag import Kind, Link, Node, encode_node
+from agentbus.content._dag import DagLink, DagNode, NodeKind, encode_node
 from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.gateway._request import read_request
 from agentbus.content.gateway._response import answer
@@ -15,7 +15,7 @@ from tests.cli.test_content import Shell
 
 from .shelf import add, open_store
 
-FILE = encode_node(Node(Kind.FILE, data=b"hello", size=5))
+FILE = encode_node(DagNode(NodeKind.FILE, data=b"hello", size=5))
 NEW = cid_of(DAG_PB, FILE)
 OLD = CidV0(*NEW)
 
@@ -48,7 +48,7 @@ def test_the_gateway_keeps_the_versions_of_the_request_and_the_links(tmp_path: P
     def build(write):
         write(NEW, FILE)
         write(ROOT, FOLDER)
-        return Link("", 0, ROOT)
+        return DagLink("", 0, ROOT)
 
     store = open_store(tmp_path)
     add(store, build)

@@ -12,7 +12,7 @@ from google.protobuf.wrappers_pb2 import BytesValue, Int64Value, StringValue
 from agentbus import Agent, Context, HandlerFailed, Node, cooperative, lowest_bid, on, rpc
 from agentbus.content import _large_messages as carrying
 from agentbus.content._add import Addition, add
-from agentbus.content._large_messages import ContentCarrier
+from agentbus.content._large_messages import LargeMessageStore
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
 from agentbus.messaging._large_send import MOST
@@ -156,7 +156,7 @@ async def test_a_program_that_ends_at_once_has_published(url: str, tmp_path: Pat
 
 async def test_expired_content_leaves_the_disk(tmp_path: Path) -> None:
     async with Node("memory://tidy", content=tmp_path / "a") as node:
-        carrier = ContentCarrier(node.port, node.content_door.station, node.streams)
+        carrier = LargeMessageStore(node.port, node.content_door.station, node.streams)
         store = await asyncio.to_thread(node.content_door.station().store)
         expired = Addition(store, Tree(realm="default", expires_us=1))
         await asyncio.to_thread(add, expired, LARGE, lambda _done, _total: None)
@@ -188,7 +188,7 @@ async def test_content_of_received_messages_leaves_the_disk(tmp_path: Path, monk
         Node("memory://tidy", content=tmp_path / "a") as one,
         Node("memory://tidy", content=tmp_path / "b") as two,
     ):
-        here, there = (ContentCarrier(node.port, node.content_door.station, node.streams) for node in (one, two))
+        here, there = (LargeMessageStore(node.port, node.content_door.station, node.streams) for node in (one, two))
         store = await asyncio.to_thread(two.content_door.station().store)
         sent = [(data, await here.add("data", data, "default.ev.data")) for data in (LARGE, LARGE[1:])]
         monkeypatch.setattr(carrying, "KEPT_S", -1.0)

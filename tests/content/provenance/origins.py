@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.provenance._in_toto_statement import Origin
-from agentbus.content.provenance._signed_statements import Claim, Proof
+from agentbus.content.provenance._signed_statements import OriginClaim, Proof
 from agentbus.errors import NotYetTrusted, Unauthorized
 from agentbus.security._enrolment_signatures import signed_enrolment, verified_enrolment
 from agentbus.security._keys import KeyPair, Kind, verified
@@ -44,9 +44,9 @@ def origin(name: str, *inputs: str, **facts: object) -> Origin:
     return replace(made, **facts)  # pyright: ignore[reportArgumentType]
 
 
-def claim(name: str, *inputs: str, **facts: object) -> Claim:
+def claim(name: str, *inputs: str, **facts: object) -> OriginClaim:
     """The same as a claim."""
-    return Claim(origin(name, *inputs, **facts), Proof.NONE)
+    return OriginClaim(origin(name, *inputs, **facts), Proof.NONE)
 
 
 def enrolment(pair: KeyPair, node: str = "n1", names: tuple[str, ...] = ("trainer",)) -> bytes:

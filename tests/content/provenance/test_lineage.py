@@ -7,14 +7,14 @@ from collections.abc import Callable, Sequence
 from agentbus.content._cid import Cid
 from agentbus.content.provenance._lineage import Lineage, made_from, sources
 from agentbus.content.provenance._lineage_output import records, rows
-from agentbus.content.provenance._signed_statements import Claim
+from agentbus.content.provenance._signed_statements import OriginClaim
 
 from .origins import art, claim
 
 NAMES = {art(name): name for name in ("model", "data", "code", "raw", "report", "a", "b")}
 
 
-def known(*claims: Claim) -> Callable[[Cid], Sequence[Claim]]:
+def known(*claims: OriginClaim) -> Callable[[Cid], Sequence[OriginClaim]]:
     return lambda cid: [each for each in claims if each.origin.cid == cid]
 
 
@@ -119,7 +119,7 @@ def test_a_chain_of_10_000_steps_is_followed_to_its_end() -> None:
 def test_sources_without_end_are_cut_off() -> None:
     asked: list[Cid] = []
 
-    def invent(cid: Cid) -> list[Claim]:
+    def invent(cid: Cid) -> list[OriginClaim]:
         asked.append(cid)
         return [claim("", cid=cid, made_from=(art(str(cid)),))]
 

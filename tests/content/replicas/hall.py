@@ -9,9 +9,18 @@ from collections.abc import Callable
 from random import Random
 
 from agentbus.content._cid import RAW, cid_of
-from agentbus.content.replicas._local_inventory import Holdings
-from agentbus.content.replicas._machine import Copies
-from agentbus.content.replicas._model import Adopt, Ask, Effect, Item, Kept, Lacking, Release, Want
+from agentbus.content.replicas._local_inventory import LocalInventory
+from agentbus.content.replicas._machine import ReplicationMachine
+from agentbus.content.replicas._model import (
+    Adopt,
+    Effect,
+    InventoryQuery,
+    Item,
+    Release,
+    ReplicaRequest,
+    ReplicaShortage,
+    ReplicaState,
+)
 
 DELAY_S = 0.01
 LOOK_S = 5.0
@@ -26,11 +35,11 @@ class Disk:
 
     def __init__(self, room: int) -> None:
         self.room = room
-        self.kept: dict[int, tuple[Item, Kept]] = {}
+        self.kept: dict[int, tuple[Item, ReplicaState]] = {}
         self.changes = 0
         self.fails = False
 
-    def keep(self, item: Item, kept: Kept) -> None:
+    def keep(self, item: Item, kept: ReplicaState) -> None:
         self.kept[item.key] = item, kept
         self.changes += 1
 
@@ -56,11 +65,11 @@ class Hall:
         self.rng = Random(seed)
         self.now = 0.0
         self.disks: dict[str, Disk] = {}
-        self.nodes: dict[str, Copies] = {}
+        self.nodes: dict[str, ReplicationMachine] = {}
         self.sent: Counter[str] = Counter()
         self.sent_bytes = 0
         self.fetched = 0
-        self.lacking: list[Lacking] = []
+        self.lacking: list[ReplicaShortage] = []
         self.allowed: Callable[[str, Item], bool] = lambda inbox, item: True
         self._fetch_s = fetch_s
         self._ticks: dict[str, float] = {}
@@ -71,7 +80,9 @@ class Hall:
         """A node of a store begins."""
         disk = self.disks.setdefault(store, Disk(room))
         inbox = f"{node or store}.{next(self._order)}"
-        self.nodes[inbox] = Copies(Holdings(store), inbox, allowed=self._may_read, chance=self.rng.random, now=self.now)
+        self.nodes[inbox] = ReplicationMachine(
+            LocalInventory(store), inbox, allowed=self._may_read, chance=self.rng.random, now=self.now
+        )
         self._look(inbox, disk)
         return inbox
 
@@ -84,7 +95,7 @@ class Hall:
 
     def put(self, wanted: Item) -> None:
         """The user of a store adds content."""
-        self.disks[wanted.owner].keep(wanted, Kept.OWN)
+        self.disks[wanted.owner].keep(wanted, ReplicaState.OWN)
 
     def unpin(self, wanted: Item) -> None:
         """The user of a store lets it go."""
@@ -132,21 +143,21 @@ class Hall:
             self._ticks[inbox] = due
             self._at(due - self.now, lambda: self._tick(inbox))
 
-    def _do(self, inbox: str, node: Copies, effect: Effect) -> None:
+    def _do(self, inbox: str, node: ReplicationMachine, effect: Effect) -> None:
         disk = self.disks[node.own.store]
-        if isinstance(effect, Ask):
+        if isinstance(effect, InventoryQuery):
             for other in [effect.inbox] if effect.inbox else [name for name in self.nodes if name != inbox]:
                 self._send(other, "ask", 50 + 8 * len(effect.keys), self._asker(inbox, node.own.store, effect))
-        elif isinstance(effect, Want):
+        elif isinstance(effect, ReplicaRequest):
             self._send(effect.inbox, "want", 150 * len(effect.items), self._wanter(inbox, effect))
         elif isinstance(effect, Release):
             disk.drop(effect.item)
         elif isinstance(effect, Adopt):
-            disk.keep(effect.item, Kept.COPY)
+            disk.keep(effect.item, ReplicaState.COPY)
         else:
             self.lacking.append(effect)
 
-    def _send(self, to: str, kind: str, size: int, take: Callable[[str, Copies], None]) -> None:
+    def _send(self, to: str, kind: str, size: int, take: Callable[[str, ReplicationMachine], None]) -> None:
         self.sent[kind] += 1
         self.sent_bytes += size
 
@@ -157,25 +168,25 @@ class Hall:
 
         self._at(DELAY_S, arrive)
 
-    def _asker(self, asker: str, store: str, ask: Ask) -> Callable[[str, Copies], None]:
-        def take(inbox: str, node: Copies) -> None:
+    def _asker(self, asker: str, store: str, ask: InventoryQuery) -> Callable[[str, ReplicationMachine], None]:
+        def take(inbox: str, node: ReplicationMachine) -> None:
             if not ask.inbox:
                 node.asked(asker, store, ask.keys, self.now)
             self._answer(asker, inbox, node, ask.number, ask.keys)
 
         return take
 
-    def _answer(self, asker: str, inbox: str, node: Copies, number: int, keys: tuple[int, ...]) -> None:
+    def _answer(self, asker: str, inbox: str, node: ReplicationMachine, number: int, keys: tuple[int, ...]) -> None:
         report = node.own.report(number, keys)
         size = 50 + len(report.kept) + 8 * len(report.sums)
         self._send(asker, "report", size, lambda _, other: other.reported(inbox, report, self.now))
 
-    def _wanter(self, asker: str, want: Want) -> Callable[[str, Copies], None]:
-        def take(inbox: str, node: Copies) -> None:
+    def _wanter(self, asker: str, want: ReplicaRequest) -> Callable[[str, ReplicationMachine], None]:
+        def take(inbox: str, node: ReplicationMachine) -> None:
             fetched, raised = node.own.wanted(want.items)
             disk = self.disks[node.own.store]
             for one in raised:
-                disk.keep(one, Kept.COPY)
+                disk.keep(one, ReplicaState.COPY)
             for one in fetched:
                 self._at(self._fetch_s, lambda one=one: self._come(inbox, disk, one))
             self._answer(asker, inbox, node, want.number, tuple(one.key for one in want.items))
@@ -191,6 +202,6 @@ class Hall:
             return
         self.fetched += 1
         if one.key not in disk.kept:
-            disk.keep(one, Kept.COPY)
+            disk.keep(one, ReplicaState.COPY)
         node.keep(one, disk.kept[one.key][1], self.now)
         self._tick(inbox)

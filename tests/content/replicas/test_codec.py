@@ -12,7 +12,7 @@ from agentbus.content.replicas._codec import (
     encode_report,
     encode_want,
 )
-from agentbus.content.replicas._model import PARTS, Ask, Kept, Report, Want
+from agentbus.content.replicas._model import PARTS, InventoryQuery, ReplicaRequest, ReplicaState, Report
 from agentbus.errors import SchemaMismatch
 from agentbus.wire.v1.content_pb2 import CopiesQuery, CopiesReport, CopiesRequest, WantedCopy
 
@@ -20,11 +20,11 @@ from .hall import item
 
 
 def test_codec_reads_what_it_writes() -> None:
-    assert decode_ask(encode_ask(Ask(7, (1, 1 << 63)), "s").SerializeToString()) == (7, "s", (1, 1 << 63))
-    report = Report(8, "s", tuple(Kept), tuple(range(PARTS)), 1 << 40)
+    assert decode_ask(encode_ask(InventoryQuery(7, (1, 1 << 63)), "s").SerializeToString()) == (7, "s", (1, 1 << 63))
+    report = Report(8, "s", tuple(ReplicaState), tuple(range(PARTS)), 1 << 40)
     assert decode_report(encode_report(report).SerializeToString()) == report
     items = (item("x", "s", readers=("anna", "role:operator")), item("y", "s", 5))
-    number, read = decode_want(encode_want(Want(9, "", items)).SerializeToString())
+    number, read = decode_want(encode_want(ReplicaRequest(9, "", items)).SerializeToString())
     assert (number, read) == (9, items)
     assert [one.key for one in read] == [one.key for one in items]
 

@@ -13,7 +13,7 @@ from agentbus.content.store import BlockStore, Tree
 from agentbus.content.store import _block_store as blocks
 from agentbus.content.store import _segments as segments
 from agentbus.content.store._index import Index
-from agentbus.content.store._space import RESERVE_BYTES, Reserve
+from agentbus.content.store._space import RESERVE_BYTES, DiskReserve
 from agentbus.errors import ContentFailed, ContentStoreFull
 
 from .blocks import LIMIT, add, block, stored, whole
@@ -135,7 +135,7 @@ def _no_room(_: segments.Segments) -> segments.Segment:
 
 
 def test_reserve_lets_a_full_disk_be_emptied(tmp_path: Path) -> None:
-    reserve = Reserve(tmp_path / "reserve")
+    reserve = DiskReserve(tmp_path / "reserve")
     tried: list[bool] = []
 
     def remove() -> str:

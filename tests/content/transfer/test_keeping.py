@@ -7,7 +7,7 @@ from pathlib import Path
 
 from agentbus.content._cid import RAW, cid_of
 from agentbus.content.store import BlockStore, Tree
-from agentbus.content.transfer._block_writer import SAVE_S, Keeper
+from agentbus.content.transfer._block_writer import SAVE_S, BlockWriter
 from agentbus.content.transfer._model import Block
 
 NAME = "fetch"
@@ -37,7 +37,7 @@ def test_blocks_are_saved_after_a_second(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         news = asyncio.Event()
-        keeper = Keeper(store, tree, store.begin(tree), NAME, news.set)
+        keeper = BlockWriter(store, tree, store.begin(tree), NAME, news.set)
         assert await keeper.missing(1) == [(cid, 0)]
         keeper.put(Block(cid, data, frozenset("a")))
         await news.wait()

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from agentbus.content._cid import RAW, Cid, cid_of
-from agentbus.content.transfer._congestion_window import AHEAD_S, FIRST, MOST, PIECES, Pace
+from agentbus.content.transfer._congestion_window import AHEAD_S, FIRST, MOST, PIECES, CongestionWindow
 from agentbus.content.transfer._machine import Download
-from agentbus.content.transfer._model import UNIT, Ask, Block, Piece
+from agentbus.content.transfer._model import UNIT, Block, Piece, PlannedRequest
 from agentbus.content.transfer._retransmission import LOST_S, ONLY_S, PROBE_S, SLOW_S
 
 LARGEST = 256 * 1024
@@ -26,7 +26,7 @@ def blocks(*sizes: int) -> dict[Cid, bytes]:
     return {cid_of(RAW, data): data for data in made}
 
 
-def give(download: Download, ask: Ask, content: dict[Cid, bytes], now: float) -> list[Block]:
+def give(download: Download, ask: PlannedRequest, content: dict[Cid, bytes], now: float) -> list[Block]:
     """A holder answers a request."""
     found: list[Block] = []
     for number, (cid, at, length, _) in enumerate(ask.pieces, ask.first):
@@ -133,7 +133,7 @@ def test_an_idle_holder_takes_the_last_block_of_a_slow_one_over() -> None:
     download.want(small, PART)
     (other,) = [each for each in download.ask(0.0, MOST) if each.holder == "fast"]
     assert give(download, other, content, 0.1)
-    first = Ask("slow", ask.first, ask.pieces[:1])
+    first = PlannedRequest("slow", ask.first, ask.pieces[:1])
     assert not give(download, first, content, SLOW_S), "it lives"
     now = SLOW_S + 0.1
     assert download.look(now) == []
@@ -217,7 +217,7 @@ def test_a_link_that_lies_about_a_size_harms_nobody() -> None:
 @pytest.mark.parametrize("delay_s", [0.0001, 0.05, 0.6])
 def test_the_window_is_a_quarter_of_a_second_of_transfer(rate: float, delay_s: float) -> None:
     """A link that carries `rate` bytes a second, one piece after the other, each after a delay."""
-    pace = Pace()
+    pace = CongestionWindow()
     now = free_s = 0.0
     waiting: list[tuple[float, float, int, int]] = []
     came = busy = 0.0

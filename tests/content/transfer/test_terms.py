@@ -9,7 +9,7 @@ import pytest
 
 from agentbus.content._file_dag import FileBuilder
 from agentbus.content.store import Tree
-from agentbus.content.transfer._codec import Held
+from agentbus.content.transfer._codec import ProviderRecord
 from agentbus.content.transfer._sources import NOBODY, common
 
 from .nodes import REALM, peer
@@ -38,7 +38,7 @@ async def test_a_node_that_tells_other_readers_opens_no_copy(
         root = builder.finish()
         holder.store.finish(number, root.cid, root.size)
         fetch = asker.exchange.fetch(root.cid, port=asker.port)
-        fetch.found(liar.bus.inbox, Held(root.cid, "of the liar", told))
+        fetch.found(liar.bus.inbox, ProviderRecord(root.cid, "of the liar", told))
         await fetch.done()
         (tree,) = asker.store.trees(root=root.cid, realm=REALM)
         assert (tree.complete, tree.readers) == (True, kept)

@@ -15,7 +15,7 @@ from agentbus.content._encrypted_files import SealedWalk
 from agentbus.content._file_dag import FileWalk
 from agentbus.content._folder_dag import read_folder
 from agentbus.content._folder_listing import KINDS, Entry
-from agentbus.content._group_encryption import Keys
+from agentbus.content._group_encryption import GroupKeyring
 from agentbus.content._save import FOLDERS, TargetDiffers, check_target, kind_of, save
 from agentbus.content._service import Content
 from agentbus.content._settings import content_folder
@@ -44,7 +44,7 @@ def get(arguments: Namespace) -> int:
     check_target(path, content_folder(), replace=arguments.replace)  # before a long download
     with held(arguments) as (store, root):
         read = reader(store)
-        walk = partial(Keys(lambda: (arguments.identity,)).walk, get=read)
+        walk = partial(GroupKeyring(lambda: (arguments.identity,)).walk, get=read)
         if is_stdout(output):
             _print(walk(root), read)
             return 0

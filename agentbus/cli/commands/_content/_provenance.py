@@ -12,7 +12,7 @@ from agentbus.content._cid import Cid, parse_path
 from agentbus.content.provenance._dsse_envelope import decode_envelope, encode_envelope, signable
 from agentbus.content.provenance._lineage import Containment, Lineage, made_from, sources
 from agentbus.content.provenance._lineage_output import COLUMNS, records, rows
-from agentbus.content.provenance._signed_statements import Check, Claim, read_claim
+from agentbus.content.provenance._signed_statements import Check, OriginClaim, read_claim
 from agentbus.content.store import BlockStore
 from agentbus.errors import ConfigurationError, ContentInvalid, ContentNotFound
 
@@ -98,11 +98,11 @@ def _keys(envelope: bytes) -> Iterator[bytes]:
                 yield key
 
 
-def _claims(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> list[Claim]:
+def _claims(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> list[OriginClaim]:
     return [claim for _, claim in _read(statements, check)]
 
 
-def _read(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> Iterator[tuple[bytes, Claim]]:
+def _read(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> Iterator[tuple[bytes, OriginClaim]]:
     """Each envelope once, with its claim. A false one is reported and left out."""
     for root, envelope in dict.fromkeys(statements):
         try:
