@@ -26,11 +26,11 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from agentbus.demos.selfhealing._child_processes import MemberFailed
+from agentbus.demos._child_processes import MemberFailed
+from agentbus.demos._runner import SilentScreen, Stalled
 from agentbus.demos.selfhealing._fault_outcomes import Outcome
 from agentbus.demos.selfhealing._plan import Lie, Plan
-from agentbus.demos.selfhealing._runner import Stalled, perform
-from agentbus.demos.selfhealing._screen import Silent
+from agentbus.demos.selfhealing._runner import perform
 from agentbus.demos.selfhealing._summary import Verdict
 from agentbus.demos.shuttle._telemetry import load
 from agentbus.observability._log_setup import configure
@@ -209,7 +209,7 @@ def measure(arm: Arm, plan: Plan, faults: int) -> Result:
     folder = Path(tempfile.mkdtemp(prefix="agentbus-healing-")).resolve()
     wanted = replace(plan, faults=(arm.kind,) * faults, lie=arm.lie, liars=arm.liars)
     try:
-        return Result.of(arm, asyncio.run(perform(wanted, folder, Silent())))
+        return Result.of(arm, asyncio.run(perform(wanted, folder, SilentScreen())))
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -30,9 +30,8 @@ from ._saved_runs import SavedRun, drop_run, list_runs
 from ._server_optimizers import adam, momentum
 from ._weights import Weights
 from .gossiping import Gossip, complete, exponential, links, ring
-from .privacy._central_noise import noise
-from .privacy._epsilon import epsilon, sigma_for
-from .privacy._local_noise import noisy_gradients
+from .privacy._accounting import epsilon, sigma_for
+from .privacy._noise import noise, noisy_gradients
 from .privacy.homomorphic import homomorphic
 from .privacy.masks import masks
 

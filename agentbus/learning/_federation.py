@@ -5,36 +5,74 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import AsyncGenerator, Callable, Collection, Generator
+from collections.abc import AsyncGenerator, Callable, Collection, Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from types import MappingProxyType
 from typing import Any
 
 from .._subjects import check_name
 from .._validation import count as whole_number
 from ..errors import AgentBusError, ConfigurationError, Conflict
+from ..faults import LEFT_OUT, Fault
 from ..runtime._node import Node
-from ._aggregation_rules import Rule, mean
-from ._codec import LearnRequest, from_offer, from_plan
+from ._aggregation_rules import SPARE, Rule, mean
+from ._codec import LearnerHere, LearnRequest, from_offer, from_plan
 from ._compression import Compression
-from ._fault_reports import Reports
 from ._identity import Identity, setting
 from ._layout import Layout, check_finite
 from ._learner_discovery import Roster
-from ._learner_requests import Asker
-from ._model import REFUSED, Done, Evaluated
+from ._learner_requests import Asker, Terms
+from ._model import COUNTED, DIED, LATE, REFUSED, Done, Evaluated
 from ._participants import Participants, Settings
 from ._resuming import Checkpoints
-from ._round_state import Terms
 from ._saved_runs import described
 from ._server_optimizers import ServerRule, optimize
 from ._training import Model, Stage, Training
 from ._update_collection import Collected, Collecting, Hidden, Open
 from ._weights import Array, Weights, arrays
-from .privacy._central_noise import Noise
+from .privacy._noise import Noise
 from .privacy._policy import Policy, Privacy
 from .standby import Post
+
+ROUNDS = 5
+"""Rounds in a row after which a learner is reported."""
+
+
+class Reports:
+    """How often each learner of a federation was left out in a row."""
+
+    def __init__(self, federation: str) -> None:
+        self._reason = f"the federation {federation!r} leaves its updates out"
+        self._rounds: dict[str, int] = {}
+
+    def hear(
+        self,
+        outcomes: Mapping[str, str],
+        there: Mapping[str, LearnerHere],
+        details: Mapping[str, str] = MappingProxyType({}),
+    ) -> Iterator[Fault]:
+        """Takes what became of the learners of a round, and why. Yields a fault when one has been left out `ROUNDS`
+        times in a row, and the end of the fault when it counts again. One that was left out only because the rule
+        always leaves some out is taken as one that counts. Slow and dead learners are found by other agents."""
+        for name, outcome in outcomes.items():
+            if outcome in (LATE, DIED) or name not in there:
+                continue
+            before = self._rounds.pop(name, 0)
+            over = outcome == COUNTED or details.get(name) is SPARE  # not ==: a learner that refuses can send any text
+            if not over:
+                self._rounds[name] = before + 1
+            if before >= ROUNDS if over else before + 1 == ROUNDS:
+                here = there[name]
+                yield Fault(
+                    kind=LEFT_OUT,
+                    agent=name,
+                    node=here.node,
+                    epoch=here.epoch,
+                    reason=self._reason,
+                    recovered=over,
+                )
 
 
 class Federation:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
@@ -12,12 +12,67 @@ from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders
 from ._codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
 from ._layout import Kind, Layout, digest
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
-from ._round_state import Round, Terms
 from ._weight_transfer import PIECE, Depot
 from ._weights import Bytes, Weights, packed
 
 if TYPE_CHECKING:
     from ..runtime._node import Node
+
+
+class Terms(NamedTuple):
+    """When a round ends.
+
+    Attributes:
+        enough: how many updates are enough; None: all.
+        grace_s: seconds that the others still have then.
+        deadline_s: seconds that it takes at most.
+    """
+
+    enough: int | None
+    grace_s: float
+    deadline_s: float
+
+
+class Round:
+    """The learners of a round, and what became of each.
+
+    It is over when each has an outcome, `grace_s` after `enough` have answered, or at the deadline.
+
+    Args:
+        names: the learners. Nobody joins later.
+        terms: when it ends.
+        now: the time of a clock that only goes forward, in seconds.
+    """
+
+    def __init__(self, names: Iterable[str], terms: Terms, now: float) -> None:
+        self._outcomes: dict[str, str] = dict.fromkeys(sorted(names), "")
+        self._enough = len(self._outcomes) if terms.enough is None else terms.enough
+        self._grace_s = terms.grace_s
+        self.ends_s = now + terms.deadline_s
+        """When it is over at the latest."""
+
+    @property
+    def outcomes(self) -> Mapping[str, str]:
+        """What became of each learner, by name; empty if that is open."""
+        return self._outcomes
+
+    def hear(self, name: str, outcome: str, now: float) -> bool:
+        """What became of a learner. Returns False if that was known, or the round is over: then it does not count."""
+        if self._outcomes.get(name) != "" or now >= self.ends_s:
+            return False
+        self._outcomes[name] = outcome
+        if outcome == COUNTED and sum(each == COUNTED for each in self._outcomes.values()) == self._enough:
+            self.ends_s = min(self.ends_s, now + self._grace_s)
+        return True
+
+    def over(self, now: float) -> bool:
+        """Whether nothing is waited for any more."""
+        return now >= self.ends_s or all(self._outcomes.values())
+
+    def close(self) -> None:
+        """Ends it: what has not come is late."""
+        self._outcomes = {name: outcome or LATE for name, outcome in self._outcomes.items()}
+
 
 LEAST_S = 0.001
 """Seconds that are left for a round at least, so that it ends by its own rules."""

@@ -18,9 +18,8 @@ from ..errors import TooFewReplies
 from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
 from ._layout import Layout, digest
 from ._learner_discovery import RETURN_S, Roster
-from ._learner_requests import LEAST_S, Asker, Heard, Told, accept
+from ._learner_requests import LEAST_S, Asker, Heard, Terms, Told, accept
 from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
-from ._round_state import Terms
 from ._training import Model
 from ._update_collection import Begun, Collected, Collecting
 from ._weights import Array, fault

@@ -12,7 +12,7 @@ from ..errors import ContentNotFound
 from ._identity import Identity
 from ._training import Model, Stage, Training
 from ._weights import Array
-from .privacy._account import Account, latest
+from .privacy._accounting import Account, latest
 from .standby import Post, Saved
 
 if TYPE_CHECKING:

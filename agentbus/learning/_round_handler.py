@@ -32,7 +32,7 @@ from ._model import Plan, Update
 from ._weight_transfer import PIECE, Depot
 from ._weights import Array, Bytes, Vector, Weights, arrays, packed
 from .privacy import Client, client
-from .privacy._central_noise import clip_change
+from .privacy._noise import clip_change
 from .privacy._policy import Offer, Policy, Privacy
 from .privacy._two_sums import TwoSumsClient, split
 from .privacy.masks import threshold_of

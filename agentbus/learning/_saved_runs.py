@@ -8,7 +8,7 @@ from typing import Literal
 
 from ..errors import ConfigurationError
 from ..runtime._node import Node
-from .privacy._account import UNKNOWN, Account
+from .privacy._accounting import UNKNOWN, Account
 from .standby import Post
 from .standby._failover import open_bucket
 from .standby._model import Record

@@ -15,7 +15,7 @@ from ..errors import ConfigurationError
 from ._identity import Call, Identity, plan_difference, setting_differences, shape_difference
 from ._layout import Layout, digest
 from ._weights import Array, Vector, Weights, forms, shaped
-from .privacy._account import UNKNOWN, Account
+from .privacy._accounting import UNKNOWN, Account
 from .standby._model import Record, Relation, Saved
 
 

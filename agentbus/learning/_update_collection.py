@@ -14,12 +14,11 @@ from ._aggregation_rules import Combined, Rule, combine, mean
 from ._codec import FIT, HIDE, to_weights
 from ._compression import Compression, for_layout
 from ._layout import Layout
-from ._learner_requests import Asker, Told, accept, all_trained
+from ._learner_requests import Asker, Terms, Told, accept, all_trained
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
-from ._round_state import Terms
 from ._weights import Forms, Vector, Weights, fault, flat
 from .privacy import Scheme
-from .privacy._central_noise import Noise
+from .privacy._noise import Noise
 from .privacy._two_sums import TwoSumsServer
 from .privacy.masks import Masks
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing._healing_rules import Rules
 from agentbus.demos.selfhealing._options import parse
 from agentbus.demos.selfhealing._plan import FAULTS, Plan
+from agentbus.demos.selfhealing._worker import Rules
 from agentbus.faults import FAILED
 from agentbus.healing import HealingConfig, Known, Trouble
 from agentbus.healing._fault_knowledge import Knowledge

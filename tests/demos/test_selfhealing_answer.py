@@ -8,11 +8,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing._commit_tracker import Ledger
-from agentbus.demos.selfhealing._expected_result import PlainLoop, compare
-from agentbus.demos.selfhealing._misbehavior import Mischief
+from agentbus.demos.selfhealing._expected_result import Ledger, PlainLoop, compare
 from agentbus.demos.selfhealing._scoring import Floats, Scoring, pack, scores_of, unpack
 from agentbus.demos.selfhealing._timeline import What
+from agentbus.demos.selfhealing._worker import Mischief
 from agentbus.peers import PeerId
 from agentbus.sharding import Claim, Segment
 

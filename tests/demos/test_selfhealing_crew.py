@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.demos.selfhealing._child_processes import Crew, MemberFailed
+from agentbus.demos._child_processes import Crew, MemberFailed
 from tests.examples.programs import ROOT, until
 
 CHILD = """
@@ -114,7 +114,7 @@ def test_the_children_of_a_parent_that_is_killed_end(tmp_path: Path) -> None:
     parent = f"""
 import asyncio, sys
 from pathlib import Path
-from agentbus.demos.selfhealing._child_processes import Crew
+from agentbus.demos._child_processes import Crew
 
 async def main():
     def hear(name, facts):

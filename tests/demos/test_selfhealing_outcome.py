@@ -8,12 +8,11 @@ from xml.etree import ElementTree
 
 import pytest
 
-from agentbus.demos.selfhealing._agent_states import State, spans
 from agentbus.demos.selfhealing._expected_result import Comparison
 from agentbus.demos.selfhealing._fault_outcomes import outcome, outcomes
 from agentbus.demos.selfhealing._html_report import page
 from agentbus.demos.selfhealing._summary import Verdict, cells
-from agentbus.demos.selfhealing._timeline import Event, Injection, Timeline, What
+from agentbus.demos.selfhealing._timeline import Event, Injection, State, Timeline, What, spans
 
 NODES = ("a", "b", "c", "d")
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from agentbus.demos.selfhealing._tcp_relay import HOST, Relay
+from agentbus.demos.selfhealing._fault_injection import HOST, Relay
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

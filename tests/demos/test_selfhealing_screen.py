@@ -26,4 +26,4 @@ async def test_the_live_view_shows_agents_and_news_as_they_come(monkeypatch) -> 
         recorder.add(What.CLAIMED, who="agent-2", shard=3)
         shown = out.getvalue()
     assert "agent-4" in shown
-    assert "agent-2 holds shard 3" in shown
+    assert "agent-2 now works on shard 3" in shown

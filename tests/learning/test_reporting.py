@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from agentbus.learning._aggregation_rules import FAR, SPARE
 from agentbus.learning._codec import LearnerHere
-from agentbus.learning._fault_reports import Reports
+from agentbus.learning._federation import Reports
 from agentbus.learning._model import COUNTED, LATE, REFUSED
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from ._plan import Plan
+from ._options import Plan
 
 
 class Round(NamedTuple):

@@ -9,19 +9,16 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
-from agentbus.demos.selfhealing._child_processes import Crew
+from agentbus.demos._child_processes import Crew
+from agentbus.demos._runner import Stalled
 from agentbus.testing import Cluster
 
 from ._digits import Images, accuracy, load, parts, start, train
-from ._plan import REALM, Plan
+from ._options import REALM, Plan
 from ._run_history import Story
 
 STALLED_S = 90.0
 """Seconds without a word from any learner after which a run has failed."""
-
-
-class Stalled(RuntimeError):
-    """No learner goes on. Says how their logs end."""
 
 
 class Screen(Protocol):
@@ -61,17 +58,12 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
         _broker(plan, folder) as words,
         Crew(lambda name: _command(plan, name, words), folder, hear, restart_s=plan.away_s) as crew,
     ):
-        work = asyncio.create_task(_work(story, crew, news), name="work")
         without = asyncio.create_task(_without(story, owned, training, tests), name="without the others")
         try:
-            await asyncio.wait([work, crew.failed], return_when=asyncio.FIRST_COMPLETED)
-            if crew.failed.done():
-                crew.failed.result()
-            await work
+            await crew.supervise(_work(story, crew, news))
             await without
         finally:
             story.closed = True
-            work.cancel()
             without.cancel()
     return story
 

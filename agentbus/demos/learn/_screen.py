@@ -16,13 +16,11 @@ from ._run_history import Story, Track
 LINE_S = 1.0
 """Seconds between two plain lines."""
 BAR = 12
-
-
-class Silent:
-    """Shows nothing."""
-
-    def show(self, story: Story) -> None:
-        """Shows nothing."""
+INTRODUCTION = (
+    "This demo shows federated learning without a coordinator. Each learner has images of only a few handwritten "
+    "digits. In every round it trains on its own images, and averages its model with the models of other learners. "
+    "A third of the learners are killed during the run, and come back.\n"
+)
 
 
 class Lines:
@@ -102,12 +100,13 @@ def show_result(console: Console, story: Story, report: Path) -> None:
     alone, together = f"{story.one_alone:.1%}", f"{story.together:.1%}"
     lines = (
         f"{plan.agents} learners, each with a few of the ten digits, after {story.end_s:.0f} s:",
-        f"  from one another   {story.accuracy:.1%} of new images are read right; {worst:.1%} by the worst learner",
-        f"  one alone          {alone:>5}, on average",
-        f"  a plain loop       {together:>5}, with all images in one place",
-        f"plot: {report}",
+        f"  learning together  {story.accuracy:.1%} of new images are read correctly; {worst:.1%} by the worst learner",
+        f"  learning alone     {alone:>5}, on average",
+        f"  central training   {together:>5}, with all images in one place",
+        f"The report with the plot was written to {report}",
+        "Use --report FILE to write it somewhere else.",
     )
     for line in lines:
-        console.print(line, highlight=False, soft_wrap=True)
+        console.print(line, markup=False, highlight=False, soft_wrap=True)
     if not story.ok:
-        console.print("FAILED: some have not learned, or have not come back", style="bold red", highlight=False)
+        console.print("FAILED: some learners did not improve, or did not come back", style="bold red", highlight=False)

@@ -10,7 +10,7 @@ import asyncio
 import time
 
 from agentbus import Node
-from agentbus.demos.selfhealing._parent_pipe import Parent
+from agentbus.demos._child_processes import Parent
 from agentbus.learning import Gossip, Learner, Plan, Update, Weights
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from agentbus import Agent, Node
 from agentbus.testing import Cluster
 
-from ._plan import REALM, Plan
+from ._plan import AGENTS, JOB, REALM, Plan
+
+if TYPE_CHECKING:
+    from agentbus.demos._temporary_realm import Secured
 
 
 class Ground(Protocol):
@@ -49,14 +52,43 @@ class Open:
         return ("--realm", REALM)
 
 
+class Identified:
+    """Each process has an identity of its own, which says what its node may host; a `Ground`.
+
+    Args:
+        plan: who there is.
+        keys: the realm.
+    """
+
+    def __init__(self, plan: Plan, keys: Secured) -> None:
+        self._keys = keys
+        self._files = {name: keys.identity(name, (*AGENTS, name), (JOB,)) for name in plan.names}
+
+    @property
+    def cluster(self) -> Cluster:
+        """See `Ground`."""
+        return self._keys.cluster
+
+    def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
+        """See `Ground`."""
+        from agentbus.security import Identity  # Needs the extra.
+
+        return Node(identity=Identity.load(self._keys.identity(name, tuple(agents), (JOB,))), agents=agents)
+
+    def words(self, name: str) -> Sequence[str]:
+        """See `Ground`."""
+        return ("--identity", str(self._files[name]))
+
+
 @asynccontextmanager
 async def ground(plan: Plan, folder: Path) -> AsyncGenerator[Ground]:
     """The brokers of a run in a folder, for as long as the context is open. Raises `ServerFailed`."""
     if plan.secure:
-        from ._secure_brokers import identified  # which needs the extra
+        from agentbus.demos._temporary_realm import secured  # Needs the extra.
+        from agentbus.security.realm._permissions import Layout
 
-        async with identified(plan, folder) as realm:
-            yield realm
+        async with secured(folder, Layout(realm=REALM, jobs=(JOB,)), servers=len(plan.brokers)) as keys:
+            yield Identified(plan, keys)
     else:
         (folder / "brokers").mkdir()
         async with Cluster(len(plan.brokers), folder=folder / "brokers") as cluster:

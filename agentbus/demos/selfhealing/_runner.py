@@ -5,28 +5,76 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from agentbus import AgentBusError
+from agentbus.demos._runner import Stalled
 from agentbus.sharding._job_streams import Journal
 
-from ._agent_states import State
+from .._child_processes import Crew
 from ._brokers import ground
-from ._child_processes import Crew
-from ._commit_tracker import Ledger
-from ._expected_result import PlainLoop, compare
-from ._fault_injection import Faults
+from ._expected_result import Batch, Ledger, PlainLoop, compare
+from ._fault_injection import Faults, Relay
 from ._fault_outcomes import outcomes
-from ._feeder import Feeder
-from ._observer import Observer
 from ._plan import REALM, Plan
-from ._recorder import Recorder, Screen
+from ._recorder import Observer, Recorder, Screen
 from ._scoring import Scoring
 from ._summary import Verdict
-from ._tcp_relay import Relay
-from ._timeline import What
+from ._timeline import State, What
+
+AGAIN_S = 0.2
+"""Seconds until a batch that was not stored is stored again, under the same id: it is never stored twice."""
+
+
+class Feeder:
+    """Deals batches until it is told that there are no more faults, and all records have been dealt once.
+
+    Args:
+        plan: the pace.
+        plain: deals.
+        journal: the job's streams.
+
+    Attributes:
+        inputs: for each shard, the stream number of each batch.
+        last: set when no more faults are to come.
+    """
+
+    def __init__(self, plan: Plan, plain: PlainLoop, journal: Journal) -> None:
+        self._plan = plan
+        self._plain = plain
+        self._journal = journal
+        self.inputs: list[list[int]] = [[] for _ in range(plan.shards)]
+        self.last = asyncio.Event()
+
+    @property
+    def stored(self) -> int:
+        """Batches that are in the stream."""
+        return sum(len(shard) for shard in self.inputs)
+
+    async def run(self) -> None:
+        """Until all is dealt."""
+        loop = asyncio.get_running_loop()
+        due_s = loop.time()
+        while not (self.last.is_set() and self._plain.passes):
+            batch = self._plain.deal()
+            await self._store(batch)
+            due_s += batch.records / (self._plan.rush if self.last.is_set() else self._plan.pace)
+            due_s = max(due_s, loop.time() - 1.0)  # what a dead broker has held up is not all made up for at once
+            await asyncio.sleep(due_s - loop.time())
+
+    async def _store(self, batch: Batch) -> None:
+        while True:
+            with suppress(AgentBusError):
+                number = await self._journal.put(
+                    batch.shard, batch.body, message_id=f"{self._plan.seed}/{batch.shard}/{batch.index}"
+                )
+                self.inputs[batch.shard].append(number)
+                return
+            await asyncio.sleep(AGAIN_S)
+
 
 UP = (State.WELL, State.PROBATION)
 AT_ONCE = 4
@@ -35,10 +83,6 @@ UP_S = 90.0
 """Seconds within which they should be at work."""
 FINISH_S = 60.0
 """Seconds within which all that was dealt should be committed and verified."""
-
-
-class Stalled(RuntimeError):
-    """The run does not go on. Says what is awaited."""
 
 
 async def perform(plan: Plan, folder: Path, screen: Screen) -> Verdict:
@@ -73,16 +117,11 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Verdict:
         )
         faults = Faults(plan, recorder, crew=crew, cluster=cluster, relay=relay, stream=journal.results_stream)
         feeder = Feeder(plan, plain, journal)
-        work = asyncio.create_task(_work(plan, recorder, crew, faults, feeder, ledger), name="work")
         try:
-            await asyncio.wait([work, crew.failed], return_when=asyncio.FIRST_COMPLETED)
-            if crew.failed.done():
-                crew.failed.result()
-            await work
+            await crew.supervise(_work(plan, recorder, crew, faults, feeder, ledger))
             return _verdict(plan, recorder, plain, feeder, ledger)
         finally:
             recorder.closed = True
-            work.cancel()
             relay.heal()
 
 

@@ -9,11 +9,10 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ._agent_states import State
 from ._plan import Plan
 from ._recorder import Recorder
 from ._summary import COLUMNS, Verdict, cells
-from ._timeline import Event, What
+from ._timeline import Event, State, What
 
 NEWS = 14
 """Events on the screen."""
@@ -42,13 +41,21 @@ LOUD = {
     What.REFUSED: "yellow",
 }
 REDRAW_S = 0.1
+LEGEND = (
+    "Times count from the fault. detected: one agent noticed it. agreed: all agents knew. recovered: the affected work "
+    "continued. back: the affected agents worked again. records replayed: results that were computed again. "
+    "false alarms: healthy agents that were blamed.\n"
+)
 
 
-class Silent:
-    """Shows nothing."""
-
-    def show(self, recorder: Recorder, event: Event) -> None:
-        """Shows nothing."""
+def introduction(plan: Plan) -> str:
+    """Return the text that explains the demo before it starts."""
+    return (
+        f"{plan.agents} agents share one job: they score sensor records for anomalies. The job is split into "
+        f"{plan.shards} parts, called shards. The demo causes one fault after another, and the agents must notice each "
+        "fault and repair it by themselves. At the end, every score is compared with that of a plain loop, which "
+        "does the same job in one process without faults.\n"
+    )
 
 
 class Lines:
@@ -138,6 +145,7 @@ def show_verdict(console: Console, verdict: Verdict) -> None:
         table.add_row(*cells(outcome), style=None if outcome.healed else "red")
     if verdict.outcomes:
         console.print(table)
+        console.print(LEGEND, highlight=False)
     good = verdict.ok
     for line in verdict.sentences():
         console.print(line, highlight=False, style=None if good else "red")

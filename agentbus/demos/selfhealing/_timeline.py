@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from enum import Enum
 
 
@@ -37,6 +37,53 @@ class What(Enum):
     LIFTED = "lifted"  # ... and has ended it
 
 
+SENTENCES = {
+    What.STARTED: "{who} is starting",
+    What.UP: "{who} is ready",
+    What.ENDED: "the process of {who} has ended ({text})",
+    What.LINK_LOST: "{who} has lost its connection to the brokers",
+    What.LINK_BACK: "{who} is connected again",
+    What.FENCED: "{who} stops working on shard {shard}, which it no longer owns",
+    What.REFUSED: "the broker rejects an outdated result from {who} for shard {shard}",
+    What.SUSPECTED: "{who} gets no answer from {about}",
+    What.FAILED: "{who} declares {about} dead, because it does not answer",
+    What.JOINED: "{who} sees that {about} is online",
+    What.LEFT: "{who} sees that {about} has shut down",
+    What.CONVICTED: "several agents agree that {about} is {verdict}",
+    What.CLEARED: "{about} no longer counts as {verdict}",
+    What.ACTED: "{who} acts on {about}",
+    What.CLAIMED: "{who} now works on shard {shard}",
+    What.COMMITTED: "{who} stores {records} scores of shard {shard}",
+    What.BROKER_DOWN: "broker {about} is down",
+    What.BROKER_UP: "broker {about} is up",
+    What.INJECTED: "the demo causes a fault in {about}",
+    What.LIFTED: "the demo ends the fault of {about}",
+}
+"""How the screen and the report describe each kind of event. The tables below give more specific sentences."""
+FAULT_STARTS = {
+    "kill": "the demo kills the process of {about}",
+    "stop": "the demo freezes the process of {about}",
+    "lie": "the demo makes {about} report wrong results",
+    "slow": "the demo slows {about} down",
+    "broker": "the demo kills the message broker {about}",
+    "partition": "the demo cuts {about} off from the network",
+}
+FAULT_ENDS = {
+    "stop": "the demo unfreezes {about}",
+    "broker": "the demo has restarted the broker {about}",
+    "partition": "the demo reconnects {about} to the network",
+}
+ACTIONS = {
+    "quarantine": "{about} is quarantined: it gets no work, and its results are ignored",
+    "probation": "{about} is on probation: it may work, but is not fully trusted yet",
+    "rejoin": "{about} is trusted again",
+    "restart": "{about} is told to restart",
+    "rehost": "the work of {about} goes to other agents",
+    "shed": "{about} is given less work",
+}
+VERDICT_WORDS = {"lying": "reporting wrong results", "false-accuser": "accusing others falsely", "slow": "too slow"}
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
     """One thing that happened.
@@ -62,32 +109,21 @@ class Event:
 
     def sentence(self) -> str:
         """What happened, for people."""
-        shard = f"shard {self.shard}"
-        match self.what:
-            case What.CLAIMED:
-                void = f", {self.records:,} records are void and done again" if self.records else ""
-                return f"{self.who} holds {shard}{void}"
-            case What.COMMITTED:
-                return f"{self.who} commits {self.records} records of {shard}{'' if self.right else ', WRONG'}"
-            case What.FAILED | What.SUSPECTED | What.JOINED | What.LEFT:
-                return f"{self.who}: {self.about} {self.what.value}"
-            case What.CONVICTED | What.CLEARED:
-                word = "is" if self.what is What.CONVICTED else "is no longer"
-                return f"{self.who}: {self.about} {word} {self.text}"
-            case What.ACTED:
-                return f"{self.who}: {self.text} {self.about}"
-            case What.FENCED:
-                return f"{self.who} finds itself fenced from {shard}"
-            case What.REFUSED:
-                return f"the server refuses a write of {self.who} to {shard}"
-            case What.INJECTED:
-                return f"FAULT {self.text}: {self.about}"
-            case What.LIFTED:
-                return f"{self.text} of {self.about} is over"
-            case What.BROKER_DOWN | What.BROKER_UP:
-                return f"{self.about} is {self.what.value.removeprefix('broker ')}"
-            case _:
-                return f"{self.who}: {self.what.value}{f' ({self.text})' if self.text else ''}"
+        template = SENTENCES[self.what]
+        if self.what is What.INJECTED:
+            template = f"FAULT {self.text}: {FAULT_STARTS[self.text]}"
+        elif self.what is What.LIFTED:
+            template = FAULT_ENDS.get(self.text, template)
+        elif self.what is What.ACTED:
+            action = self.text.partition(" (")[0]
+            template = ACTIONS.get(action, "{who} applies {text} to {about}")
+            if any(word in self.text for word in NOT_DONE):
+                template = "{who} has not acted on {about}: {text}"
+        elif self.what is What.CLAIMED and self.records:
+            template += ", and redoes {records:,} records that cannot be trusted"
+        elif self.what is What.COMMITTED and not self.right:
+            template += ", some of them WRONG"
+        return template.format(**asdict(self), verdict=VERDICT_WORDS.get(self.text, self.text))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,3 +178,91 @@ class Timeline:
 
 def _at_s(event: Event) -> float:
     return event.at_s
+
+
+class State(Enum):
+    """What an agent is in."""
+
+    STARTING = "starting"
+    WELL = "well"
+    STOPPED = "stopped"
+    CUT = "cut off"
+    LYING = "lying"
+    SLOW = "slow"
+    QUARANTINED = "quarantined"
+    PROBATION = "on probation"
+    DOWN = "down"
+
+
+BY_FAULT = {"stop": State.STOPPED, "partition": State.CUT, "lie": State.LYING, "slow": State.SLOW}
+
+NOT_DONE = ("(waits", "(refused:", "(failed", "(dry run", "(given up")
+"""What healing says of an action that it has not taken."""
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A state, from when to when, in seconds since the run began."""
+
+    state: State
+    from_s: float
+    until_s: float
+
+
+def spans(timeline: Timeline, node: str, now_s: float) -> list[Span]:
+    """The states of a node from its first start until `now_s`."""
+    found: list[Span] = []
+    state: State | None = None
+    since_s = 0.0
+    for event in timeline.events:
+        turned = turn(state, event, node)
+        if turned is None or turned is state:
+            continue
+        if state is not None:
+            found.append(Span(state, since_s, event.at_s))
+        state, since_s = turned, event.at_s
+    if state is not None:
+        found.append(Span(state, since_s, now_s))
+    return found
+
+
+def turn(state: State | None, event: Event, node: str) -> State | None:
+    """The state after an event; None for one that changes nothing."""
+    match event.what:
+        case What.STARTED if event.who == node:
+            return State.STARTING
+        case What.ENDED if event.who == node:
+            return State.DOWN
+        case What.UP if event.who == node:
+            return State.WELL
+        case What.INJECTED if event.about == node:
+            return BY_FAULT.get(event.text)
+        case What.LIFTED if event.about == node and state in (State.STOPPED, State.CUT):
+            return State.WELL
+        case What.ACTED if event.about == node:
+            return _acted(state, event.text)
+        case _:
+            return None
+
+
+def _acted(state: State | None, action: str) -> State | None:
+    if state in (State.DOWN, State.STARTING) or any(word in action for word in NOT_DONE):
+        return None
+    if action.startswith("quarantine"):
+        return State.QUARANTINED
+    if action.startswith("probation"):
+        return State.PROBATION
+    if action.startswith("rejoin") and state in (State.PROBATION, State.QUARANTINED):
+        return State.WELL
+    return None
+
+
+def rates(events: Sequence[Event], node: str, bins: int, width_s: float) -> list[tuple[int, int]]:
+    """Records that a node committed in each of `bins` intervals of `width_s` seconds: all, and wrong ones."""
+    counts = [[0, 0] for _ in range(bins)]
+    for event in events:
+        if event.what is What.COMMITTED and node in ("", event.who):
+            place = counts[min(bins - 1, int(event.at_s / width_s))]
+            place[0] += event.records
+            place[1] += 0 if event.right else event.records
+    return [(every, wrong) for every, wrong in counts]

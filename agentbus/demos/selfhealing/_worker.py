@@ -8,30 +8,154 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-from collections.abc import Mapping
+import hashlib
+import time
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
+import numpy as np
 import structlog
 
-from agentbus import Agent, Node
+from agentbus import Agent, Node, Supervision
 from agentbus.detection import Detection, WatchConfig, quorum_of
 from agentbus.errors import Conflict
-from agentbus.faults import LYING
-from agentbus.healing import Healer, HealingConfig
+from agentbus.faults import FAILED, LYING, OVERLOADED, SLOW
+from agentbus.healing import Action, Healer, HealingConfig, Known, Policy, Probation, Rehost, Restart, Trouble, on_fault
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
-from agentbus.sharding import ShardJob
+from agentbus.peers import StandingView
+from agentbus.sharding import ShardConfig, ShardJob, ShardWorker
 from agentbus.sharding import local as shards
 from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
 from agentbus.transports.nats import NatsTransport
 
-from ._healing_rules import Rules
-from ._misbehavior import Mischief
-from ._parent_pipe import Parent
-from ._scorer import Scorer
-from ._scoring import Scoring
+from .._child_processes import Parent
+from ._scoring import Learner, Scoring, scores_of, unpack
+
+FIRST_BLOCK_S, LAST_BLOCK_S, GROWTH, BREATH_S = 0.05, 0.45, 1.25, 0.02
+"""A slow agent's event loop is blocked for so long at first, at last, so many times longer each time, with so much
+time between. Not so long that it is taken for dead: that is another fault."""
+
+
+class Mischief:
+    """One process's: none until it is switched on, and gone when the process is.
+
+    Attributes:
+        share: of the records of its own shards that it lies about, 0 to 1.
+        poison: whether its checkpoints are wrong.
+        accuse: whether it takes others' work for wrong.
+    """
+
+    def __init__(self) -> None:
+        self.share = 0.0
+        self.poison = False
+        self.accuse = False
+        self._slowing: asyncio.Task[None] | None = None
+
+    def lie(self, facts: Mapping[str, Any]) -> None:
+        """Begins to lie."""
+        self.poison = bool(facts["poison"])
+        self.accuse = bool(facts["accuse"])
+        self.share = 0.0 if self.poison else float(facts["share"])
+
+    def slow(self) -> None:
+        """Begins to be slow."""
+        self._slowing = asyncio.get_running_loop().create_task(_burn(), name="slow down")
+
+    def results(self, batch: bytes, result: bytes, own: bool) -> bytes:
+        """The scores that are told. The same records are lied about each time, so that even a liar is consistent."""
+        if not (own or self.accuse) or not (self.share or self.accuse):
+            return result
+        share = self.share if own else 1.0
+        first, scores = unpack(batch).first, scores_of(result).copy()
+        wrong = [_drawn(first + offset) < share for offset in range(len(scores))]
+        return np.where(wrong, 1.0 - scores, scores).astype("<f8").tobytes()
+
+    def state(self, state: Learner, own: bool) -> Learner:
+        """The state that is saved."""
+        if not (own and self.poison):
+            return state
+        leaves = np.roll(state.leaves, 1, axis=1)
+        return Learner(state.shard, state.counted, leaves, state.last, state.masses, state.ranges)
+
+
+def _drawn(record: int) -> float:
+    """Uniform in [0, 1), the same for a record each time."""
+    return int.from_bytes(hashlib.blake2b(record.to_bytes(8, "big"), digest_size=6).digest(), "big") / 2.0**48
+
+
+async def _burn() -> None:
+    """Blocks the event loop, longer and longer."""
+    block_s = FIRST_BLOCK_S
+    while True:
+        until_s = time.perf_counter() + block_s
+        while time.perf_counter() < until_s:
+            pass
+        block_s = min(LAST_BLOCK_S, block_s * GROWTH)
+        await asyncio.sleep(BREATH_S)
+
+
+class Rules(Policy):
+    """By default one that is slow is given less to do. Here it begins a new life at once."""
+
+    @on_fault(SLOW, OVERLOADED)
+    def slow(self, fault: Trouble, known: Known) -> Iterable[Action]:
+        """What it has done is right: no quarantine, which would make it void."""
+        return [Probation(), Restart()]
+
+    @on_fault(FAILED)
+    def failed(self, fault: Trouble, known: Known) -> Iterable[Action]:
+        """One that is taken for dead again and again is there, and too slow to answer in time: on a machine that has
+        much else to do, slowness may be seen so before anybody has measured it."""
+        again = known.count(FAILED)
+        if again < known.config.escalate_after:
+            return [Rehost()]
+        return [Rehost(), Restart(reason=f"{again} times within {known.config.window_s:g} s")]
+
+
+class Scorer(ShardWorker):
+    """Scores telemetry.
+
+    Args:
+        job, config, standing: as in `ShardWorker`.
+        scoring: the work itself.
+        mischief: what the demo makes of it.
+    """
+
+    supervision = Supervision(max_restarts=0, then="escalate")  # the process ends, and whoever started it begins anew
+
+    def __init__(
+        self,
+        job: ShardJob,
+        *,
+        config: ShardConfig,
+        standing: StandingView,
+        scoring: Scoring,
+        mischief: Mischief,
+    ) -> None:
+        super().__init__(job, config=config, standing=standing)
+        self.scoring = scoring
+        self.mischief = mischief
+
+    def begin(self, shard: int) -> Learner:
+        """Nothing is known."""
+        return self.scoring.begin(shard)
+
+    def step(self, state: Learner, batch: bytes) -> bytes:
+        """Scores of a batch."""
+        result = self.scoring.step(state, batch)
+        return self.mischief.results(batch, result, own=unpack(batch).shard in self.held)
+
+    def snapshot(self, state: Learner) -> bytes:
+        """The checkpoint."""
+        return self.scoring.snapshot(self.mischief.state(state, own=state.shard in self.held))
+
+    def restore(self, data: bytes) -> Learner:
+        """From a checkpoint."""
+        return self.scoring.restore(data)
+
 
 LOOK_S = 0.2
 """Seconds between two looks for new input, and at who should hold what: twelve agents share two cores."""

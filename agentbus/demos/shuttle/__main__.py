@@ -6,16 +6,9 @@ data; 130 after Ctrl-C, 143 after SIGTERM.
 
 from __future__ import annotations
 
-import asyncio
-import shutil
 import sys
-import tempfile
-import time
 from argparse import Namespace
 from pathlib import Path
-
-from rich.console import Console
-from rich.live import Live
 
 from agentbus.demos import NUMPY
 
@@ -25,40 +18,16 @@ except ImportError:
     print(NUMPY, file=sys.stderr)
     sys.exit(2)
 
-from agentbus import AgentBusError
-from agentbus.demos._signals import interruptible
+from agentbus.demos._runner import USAGE, open_console, open_screen, run_demo
 from agentbus.observability._log_setup import configure
 from agentbus.observability._terminal import json_text
 
-from ._child_processes import MemberFailed
 from ._options import parse
-from ._runner import Plan, Stalled
+from ._runner import Plan
 from ._runner import run as watch
-from ._screen import Lines, Picture, Silent, show_verdict
+from ._screen import Lines, Picture, introduction, show_verdict
 from ._summary import Verdict
 from ._telemetry import BadData, load
-
-FAILED, USAGE = 1, 2
-GONE_S = 30.0
-"""Seconds that the run's nats-server may take to end after its last user."""
-
-
-async def _shown(plan: Plan, options: Namespace, console: Console, folder: Path) -> Verdict:
-    if options.json:
-        return await watch(plan, options.url, folder, Silent())
-    if not console.is_terminal:
-        return await watch(plan, options.url, folder, Lines(console, len(plan.telemetry.records)))
-    with Live(console=console, refresh_per_second=10) as live:
-        return await watch(plan, options.url, folder, Picture(live, len(plan.telemetry.records)))
-
-
-def remove(folder: Path) -> None:
-    """Removes the run's folder, once its nats-server writes there no more."""
-    deadline = time.monotonic() + GONE_S
-    while (folder / "server" / "address.json").exists() and time.monotonic() < deadline:
-        time.sleep(0.02)
-    while folder.exists() and time.monotonic() < deadline:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 def main() -> int:
@@ -69,7 +38,7 @@ def main() -> int:
 def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
     configure("warning")
-    console = Console(width=None if sys.stdout.isatty() else 100)
+    console = open_console()
     try:
         telemetry = load(options.data, options.label, options.limit)
     except BadData as error:
@@ -85,21 +54,23 @@ def run(options: Namespace) -> int:
         kill=options.kill,
         secure=options.secure,
     )
-    folder = Path(tempfile.mkdtemp(prefix="agentbus-shuttle-")).resolve()
-    try:
-        verdict, status = asyncio.run(interruptible(_shown(plan, options, console, folder)))
-    except (AgentBusError, MemberFailed, Stalled) as error:
-        print(f"{type(error).__name__}: {error}", file=sys.stderr)
-        return FAILED
-    finally:
-        remove(folder)
-    if verdict is None:
-        return status
-    if options.json:
-        print(json_text(verdict.as_json(), ensure_ascii=True))
-    else:
-        show_verdict(console, verdict)
-    return 0 if verdict.ok else FAILED
+    total = len(telemetry.records)
+
+    async def work(folder: Path) -> Verdict:
+        lines = Lines(console, total)
+        with open_screen(console, json=options.json, lines=lines, live=lambda view: Picture(view, total)) as screen:
+            return await watch(plan, options.url, folder, screen)
+
+    def finish(result: Verdict) -> bool:
+        if options.json:
+            print(json_text(result.as_json(), ensure_ascii=True))
+        else:
+            show_verdict(console, result)
+        return result.ok
+
+    if not options.json:
+        console.print(introduction(plan), markup=False)
+    return run_demo("shuttle", work, finish)
 
 
 if __name__ == "__main__":

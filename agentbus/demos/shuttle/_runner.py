@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import secrets
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import numpy as np
 from google.protobuf.empty_pb2 import Empty
 
 from agentbus import Agent, Context, Node, on
+from agentbus.demos._child_processes import MemberFailed
+from agentbus.demos._runner import Stalled
 
+from .._child_processes import Crew
 from ._alarm_agent import LONGEST_PAGE
-from ._child_processes import Crew
 from ._detector import DESK
 from ._summary import Member, Verdict, check, roc_auc
 from ._telemetry import Telemetry
@@ -28,10 +32,6 @@ STALLED_S = 90.0
 """Seconds without one more record after which a run has failed. A busy machine may take 30 to start the processes."""
 KILL_AT = 0.4
 """The share of the records after which a detector is killed, if one is to be."""
-
-
-class Stalled(RuntimeError):
-    """No record was scored for too long."""
 
 
 class Screen(Protocol):
@@ -70,6 +70,47 @@ class Viewer(Agent):
         self.reports.put_nowait(progress)
 
 
+class AgentProcesses(Crew):
+    """The feeder, the detectors and the alarm desk. None is restarted, and an unplanned exit fails the run.
+
+    Args:
+        plan: the options of the run.
+        folder: receives the logs.
+        connection: returns the arguments with which the named agent connects to the broker.
+
+    Attributes:
+        killed: the agents that the demo has killed on purpose.
+        process_ids: the process id of each agent, including killed agents.
+    """
+
+    def __init__(self, plan: Plan, folder: Path, connection: Callable[[str], Sequence[str]]) -> None:
+        super().__init__(self._arguments, folder, self._record, restart_s=None)
+        self._connection = connection
+        self._options: dict[str, object] = {
+            DESK: {"threshold": plan.threshold},
+            FEEDER: {"data": plan.data, "label": plan.label, "limit": plan.limit, "detectors": plan.detectors},
+        }
+        self.killed: list[str] = []
+        self.process_ids: dict[str, int] = {}
+
+    def kill(self, name: str) -> None:
+        """Kill an agent without failing the run."""
+        self.killed.append(name)
+        super().kill(name)
+
+    def _arguments(self, name: str) -> Sequence[str]:
+        role = name if name in self._options else "detector"
+        command = [sys.executable, "-m", "agentbus.demos.shuttle._worker", role, name]
+        return [*command, "--options", json.dumps(self._options.get(name, {})), *self._connection(name)]
+
+    def _record(self, name: str, facts: Mapping[str, Any]) -> None:
+        if facts["word"] == "started":
+            self.process_ids[name] = facts["process"]
+        elif facts["word"] == "ended" and name not in self.killed and not self.failed.done():
+            text = f"{name} ended with status {facts['status']}. Its log ends:\n{self.tail(name)}"
+            self.failed.set_exception(MemberFailed(text))
+
+
 async def run(plan: Plan, url: str | None, folder: Path, screen: Screen) -> Verdict:
     """Runs the plan on the broker at `url`, by default on a nats-server of its own in `folder`; a secure one in a realm
     of its own.
@@ -88,19 +129,25 @@ async def run(plan: Plan, url: str | None, folder: Path, screen: Screen) -> Verd
 
         async with secured(folder, Layout(realm=realm), streams=LIMITS) as keys:
             identity = Identity.load(keys.identity("watch", ["viewer"]))
-            async with Node(identity=identity, agents=[viewer]) as node, Crew(folder, keys=keys) as crew:
+            async with (
+                Node(identity=identity, agents=[viewer]) as node,
+                AgentProcesses(
+                    plan, folder, lambda name: ("--identity", str(keys.identity(f"{name}-node", [name])))
+                ) as crew,
+            ):
                 return await _run(plan, node, crew, viewer, screen)
     url = url or os.environ.get("AGENTBUS_URL") or f"embedded://{folder / 'server'}"
     async with Node(url, realm=realm, name="watch", agents=[viewer], durable=LIMITS) as node:
-        async with Crew(folder, url=url, realm=realm) as crew:
+        async with AgentProcesses(plan, folder, lambda _: ("--url", url, "--realm", realm)) as crew:
             verdict = await _run(plan, node, crew, viewer, screen)
         for stream in (node.streams.log, node.streams.dead, node.streams.seen):
             await node.publish(Empty(), plain=True, subject=f"$JS.API.STREAM.DELETE.{stream}")
         return verdict
 
 
-async def _run(plan: Plan, node: Node, crew: Crew, viewer: Viewer, screen: Screen) -> Verdict:
-    await _start(plan, crew)
+async def _run(plan: Plan, node: Node, crew: AgentProcesses, viewer: Viewer, screen: Screen) -> Verdict:
+    for name in (DESK, *_detectors(plan), FEEDER):
+        crew.start(name)
     progress = await _follow(plan, crew, viewer, screen)
     return await _judge(plan, node, crew, progress)
 
@@ -109,15 +156,7 @@ def _detectors(plan: Plan) -> list[str]:
     return [f"detector-{number}" for number in range(1, plan.detectors + 1)]
 
 
-async def _start(plan: Plan, crew: Crew) -> None:
-    await crew.start(DESK, DESK, {"threshold": plan.threshold})
-    for name in _detectors(plan):
-        await crew.start("detector", name)
-    options = {"data": plan.data, "label": plan.label, "limit": plan.limit, "detectors": plan.detectors}
-    await crew.start(FEEDER, FEEDER, options)
-
-
-async def _follow(plan: Plan, crew: Crew, viewer: Viewer, screen: Screen) -> Progress:
+async def _follow(plan: Plan, crew: AgentProcesses, viewer: Viewer, screen: Screen) -> Progress:
     """Until every record has a score; returns the last report."""
     loop = asyncio.get_running_loop()
     total = len(plan.telemetry.records)
@@ -144,7 +183,7 @@ async def _follow(plan: Plan, crew: Crew, viewer: Viewer, screen: Screen) -> Pro
             raise Stalled(f"no record was scored for {STALLED_S:g} s, after {seen} of {total}. The logs end:\n{tails}")
 
 
-async def _judge(plan: Plan, node: Node, crew: Crew, progress: Progress) -> Verdict:
+async def _judge(plan: Plan, node: Node, crew: AgentProcesses, progress: Progress) -> Verdict:
     total = len(plan.telemetry.records)
     scores: list[float] = []
     scored_by: list[int] = []
@@ -173,7 +212,7 @@ async def _judge(plan: Plan, node: Node, crew: Crew, progress: Progress) -> Verd
     )
 
 
-async def _members(plan: Plan, node: Node, crew: Crew, counts: dict[str, int]) -> Sequence[Member]:
+async def _members(plan: Plan, node: Node, crew: AgentProcesses, counts: dict[str, int]) -> Sequence[Member]:
     names = [FEEDER, *_detectors(plan), DESK]
     alive = len(names) - len(crew.killed)
     answers = await node.gather(TallyRequest(), Tally, timeout_s=30.0, at_most=alive)
@@ -181,7 +220,7 @@ async def _members(plan: Plan, node: Node, crew: Crew, counts: dict[str, int]) -
     return [
         Member(
             name=name,
-            process=crew.process(name),
+            process=crew.process_ids[name],
             records=tallies[name].records if name in tallies else None,
             scored=counts.get(name, 0),
             killed=name in crew.killed,

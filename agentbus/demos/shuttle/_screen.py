@@ -9,6 +9,7 @@ from rich.console import Console
 from rich.live import Live
 from rich.table import Table
 
+from ._runner import Plan
 from ._summary import Verdict
 from .v1.shuttle_pb2 import Progress
 
@@ -17,11 +18,14 @@ LINE_S = 1.0
 BAR = 40
 
 
-class Silent:
-    """Shows nothing."""
-
-    def show(self, progress: Progress, killed: Sequence[str]) -> None:
-        """Shows nothing."""
+def introduction(plan: Plan) -> str:
+    """Return the text that explains the demo before it starts."""
+    return (
+        f"This demo searches {len(plan.telemetry.records):,} records ({plan.telemetry.source}) for anomalies. "
+        f"A feeder sends the records to {plan.detectors} detector agent{'s' * (plan.detectors != 1)}, and every agent "
+        "runs in its own process. A detector scores each record from 0 (normal) to 1 (very unusual). "
+        f"An alarm is a record with a score of {plan.threshold:g} or more.\n"
+    )
 
 
 class Lines:
@@ -80,10 +84,12 @@ def show_verdict(console: Console, verdict: Verdict) -> None:
     console.print(table)
     auc = "no labels" if verdict.auc is None else f"{verdict.auc:.4f}"
     console.print(f"records      {verdict.records:,}")
-    console.print(f"alarms       {verdict.alarms:,}")
-    console.print(f"ROC AUC      {auc}")
+    console.print(f"alarms       {verdict.alarms:,}  (records that scored as anomalies)")
+    console.print(f"ROC AUC      {auc}  (how well the scores match known anomalies: 1 is perfect, 0.5 is guessing)")
     console.print(f"records/s    {verdict.records_per_s:,.0f}  ({verdict.elapsed_s:.1f} s)")
-    console.print(f"done twice   {verdict.repeats:,}  (after a crash; noted once)")
+    console.print(
+        f"done twice   {verdict.repeats:,}  (records scored again after a crash; only the first score counts)"
+    )
     if verdict.ok:
         console.print("every record was scored exactly once")
     for problem in verdict.problems:

@@ -6,21 +6,15 @@ Ctrl-C, 143 after SIGTERM.
 
 from __future__ import annotations
 
-import asyncio
-import shutil
 import sys
-import tempfile
 import time
 from argparse import Namespace
-from contextlib import nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 
-from rich.console import Console
 from rich.live import Live
 
 from ._options import parse
-
-FAILED = 1
 
 
 def main() -> int:
@@ -30,9 +24,7 @@ def main() -> int:
 
 def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
-    from agentbus import AgentBusError
-    from agentbus.demos._signals import interruptible
-    from agentbus.demos.selfhealing._child_processes import MemberFailed
+    from agentbus.demos._runner import open_console, run_demo
     from agentbus.observability._log_setup import configure
     from agentbus.observability._terminal import json_text
 
@@ -42,42 +34,31 @@ def run(options: Namespace) -> int:
     from ._screen import Picture, Transcript, show_result
 
     configure("error")
-    console = Console(width=None if sys.stdout.isatty() else 100)
+    console = open_console()
     live = console.is_terminal and not options.json
     transcript = Transcript(sys.stdout)
     tell, say = (str, str) if live or options.json else (transcript.tell, transcript.say)
     person = Person(tell)
     story = Story(tuple(WORKERS), tell, person.answer, say)
-    folder = Path(tempfile.mkdtemp(prefix="agentbus-team-")).resolve()
+    began_s = time.monotonic()
 
-    async def work() -> None:
-        with person.at_terminal() if live else nullcontext():
+    async def work(folder: Path) -> None:
+        with ExitStack() as stack:
+            if live:
+                view = Picture(story, person)
+                stack.enter_context(Live(console=console, get_renderable=lambda: view, refresh_per_second=10))
+                stack.enter_context(person.at_terminal())
             await perform(story, person.key, folder, model=options.model, pace=options.pace)
 
-    async def shown() -> None:
-        if not live:
-            await work()
-            return
-        picture = Picture(story, person)
-        with Live(console=console, get_renderable=lambda: picture, refresh_per_second=10):
-            await work()
+    def finish(_: None) -> bool:
+        elapsed_s = time.monotonic() - began_s
+        if options.json:
+            print(json_text({**story.as_json(), "elapsed_s": round(elapsed_s, 3)}, ensure_ascii=True))
+        else:
+            show_result(console, story, elapsed_s)
+        return story.ok
 
-    began_s = time.monotonic()
-    try:
-        _, status = asyncio.run(interruptible(shown()))
-    except (AgentBusError, MemberFailed) as error:
-        print(f"{type(error).__name__}: {error}", file=sys.stderr)
-        return FAILED
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-    if status:
-        return status
-    elapsed_s = time.monotonic() - began_s
-    if options.json:
-        print(json_text({**story.as_json(), "elapsed_s": round(elapsed_s, 3)}, ensure_ascii=True))
-    else:
-        show_result(console, story, elapsed_s)
-    return 0 if story.ok else FAILED
+    return run_demo("team", work, finish)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from typing import Any
 from agentbus import Node
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.demos.selfhealing._child_processes import Crew
+from agentbus.demos._child_processes import Crew
 from agentbus.membership import Membership, local
 from agentbus.testing import Cluster
 
@@ -72,15 +72,10 @@ async def perform(story: Story, approver: str, folder: Path, *, model: str, pace
             story.tell(f"{len(WORKERS)} workers start")
             for name in WORKERS:
                 crew.start(name)
-            work = asyncio.create_task(_work(story, node, ready), name="work")
             try:
-                await asyncio.wait([work, crew.failed], return_when=asyncio.FIRST_COMPLETED)
-                if crew.failed.done():
-                    crew.failed.result()
-                await work
+                await crew.supervise(_work(story, node, ready))
             finally:
                 story.closed = True
-                work.cancel()
 
 
 async def _work(story: Story, node: Node, ready: asyncio.Event) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 
 from agentbus import Node
 from agentbus.conversations import Model, Part, Session
-from agentbus.demos.selfhealing._parent_pipe import Parent
+from agentbus.demos._child_processes import Parent
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
 from agentbus.security.approvals import Approvals

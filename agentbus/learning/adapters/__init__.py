@@ -7,8 +7,42 @@
 
 from __future__ import annotations
 
-from ._model_weights import get_weights, set_weights
+from typing import Any
+
+from .._weights import Array, Weights
+from . import _pytorch as pytorch
+from . import _sklearn as scikit
 from ._pytorch import TorchLearner
 from ._sklearn import SklearnLearner, prepared
 
 __all__ = ["SklearnLearner", "TorchLearner", "get_weights", "prepared", "set_weights"]
+
+
+def get_weights(model: Any) -> list[Array]:
+    """Copy a model's weights into a `NamedWeights` list, which knows the name and the kind of each array.
+
+    Raises `ConfigurationError` for a model whose weights cannot be averaged.
+
+    Args:
+        model: a `torch.nn.Module`, or a model of scikit-learn that is fitted or `prepared`.
+    """
+    return pytorch.read(model) if _is_module(model) else scikit.read(model)
+
+
+def set_weights(model: Any, weights: Weights) -> None:
+    """Load weights into a model, which keeps its types and devices. Arrays that have names are matched by name.
+
+    Raises `ConfigurationError` if the weights do not fit.
+
+    Args:
+        model: as for `get_weights`.
+        weights: as `get_weights` returns them.
+    """
+    if _is_module(model):
+        pytorch.write(model, weights)
+    else:
+        scikit.write(model, weights)
+
+
+def _is_module(model: Any) -> bool:
+    return hasattr(model, "state_dict")

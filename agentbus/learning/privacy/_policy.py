@@ -8,8 +8,8 @@ from typing import NamedTuple, TypeAlias, cast
 
 from ...errors import ConfigurationError
 from . import Scheme
-from ._account import Release
-from ._central_noise import Noise
+from ._accounting import Release
+from ._noise import Noise
 from .homomorphic import MOST
 
 Privacy: TypeAlias = Scheme | Noise | Sequence[Scheme | Noise]

@@ -9,7 +9,7 @@ from ...wire.v1.learning_state_pb2 import LearningState
 from .._identity import Call, Identity
 from .._layout import Layout
 from .._weights import Form
-from ..privacy._account import Account, Release
+from ..privacy._accounting import Account, Release
 from ._model import Record
 
 

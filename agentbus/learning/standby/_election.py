@@ -11,7 +11,7 @@ from ...errors import NotConnected, StorageFailed
 from ...storage import Bucket
 from ...storage.leases import Holder, Lease, LeaseConfig, Leases
 from ...storage.leases._codec import decode
-from ._liveness import Judge
+from ...storage.leases._liveness import HolderLiveness
 from ._run_store import RETRY_S
 
 if TYPE_CHECKING:
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.5, stale_s=12.0)
+MISSED_POLLS = 3
+"""A coordinator counts as dead after this many polls in a row find no subscriber on its node. A node that has only
+lost its connection reconnects sooner."""
 
 
 class Turn:
@@ -39,8 +42,9 @@ class Turn:
         self._key = key
         self._held = asyncio.Event()
         holder = Holder(name=me, epoch=node.epoch, node=node.name)
+        liveness = HolderLiveness(node.port, node.peers, looks=MISSED_POLLS)
         self._leases = Leases(
-            bucket, holder, config=CONFIG, judge=Judge(node), on_acquired=lambda _key, token: self._acquired(token)
+            bucket, holder, config=CONFIG, judge=liveness, on_acquired=lambda _key, token: self._acquired(token)
         )
         self._first_seen_s: dict[Holder, float] = {}
         self.token = 0

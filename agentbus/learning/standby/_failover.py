@@ -14,7 +14,7 @@ from ...errors import Busy, ConfigurationError, Conflict, ContentNotFound, NotCo
 from ...storage import Bucket
 from ...transports._stream_specs import default
 from .._weights import Weights, pack
-from ..privacy._account import Account, latest
+from ..privacy._accounting import Account, latest
 from ._codec import encode
 from ._election import CONFIG, Turn
 from ._large_weights import Numbers

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from ...errors import CheckpointInvalid
 from .._identity import Identity
 from .._weights import Array, Forms, Vector, Weights, forms, unpack
-from ..privacy._account import Account
+from ..privacy._accounting import Account
 
 
 class Relation(Enum):

@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.live import Live
 
 from agentbus.demos.learn._html_report import page
-from agentbus.demos.learn._plan import Plan
+from agentbus.demos.learn._options import Plan
 from agentbus.demos.learn._run_history import Absence, Story
 from agentbus.demos.learn._screen import Picture, sentence, show_result
 
@@ -77,7 +77,7 @@ def test_the_result_names_the_page_whatever_the_width(story: Story) -> None:
     out = io.StringIO()
     path = Path("/" + "long/" * 30 + "report.html")
     show_result(Console(file=out, width=60), story, path)
-    assert f"plot: {path}\n" in out.getvalue()
+    assert f"written to {path}\nUse --report FILE" in out.getvalue()
     assert "90.0% of new images" in out.getvalue()
 
 

@@ -9,7 +9,7 @@ from agentbus.learning._layout import NamedWeights
 from agentbus.learning._weights import forms
 from agentbus.learning.gossiping import _frozen_arrays
 from agentbus.learning.gossiping._codec import ModelShare, run_id
-from agentbus.learning.gossiping._share_sender import Outbox
+from agentbus.learning.gossiping._round_loop import Outbox
 from agentbus.testing import Simulation
 
 from .fleet import Drawn, gossip, host, place, start

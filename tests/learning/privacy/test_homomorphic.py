@@ -13,7 +13,7 @@ from agentbus.learning._weights import Vector
 from agentbus.learning.privacy import Client, Server, client
 from agentbus.learning.privacy.homomorphic import homomorphic
 from agentbus.learning.privacy.homomorphic._ciphers import Cipher, Sum, new_key
-from agentbus.learning.privacy.homomorphic._messages import DECRYPT, ENCRYPT, FIT, KEY, MAKE
+from agentbus.learning.privacy.homomorphic._protocol import DECRYPT, ENCRYPT, FIT, KEY, MAKE
 
 SIZE = 5000  # two blocks
 NAMES = ("c1", "c2", "c3", "c4")

@@ -13,14 +13,13 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning._weights import Vector
 from agentbus.learning.privacy import Client, client
-from agentbus.learning.privacy.masks import _fixed_point as fixed
 from agentbus.learning.privacy.masks import _messages as messages
 from agentbus.learning.privacy.masks import _secret_sharing as secret
 from agentbus.learning.privacy.masks import masks
 from agentbus.learning.privacy.masks._coordinator import MaskedRound
 from agentbus.learning.privacy.masks._learner import MaskedLearner
 
-SIZE = fixed.BLOCK + 5  # two blocks
+SIZE = messages.BLOCK + 5  # two blocks
 NAMES = tuple(f"c{number}" for number in range(10))
 SAMPLES = {name: 3**number for number, name in enumerate(NAMES)}
 KEYS, SHARES, SUMS, SECRETS = range(4)
@@ -50,11 +49,11 @@ def play(given: Mapping[str, Vector], spoil: Spoil = lambda *it: it[2], threshol
 
 def plain(given: Mapping[str, Vector], counted: tuple[str, ...], scaled: tuple[str, ...]) -> tuple[Vector, int]:
     """The sum of the same integers without masks. `scaled`: whose changes decide on the scale."""
-    power = fixed.scale([fixed.exponent(given[name], SAMPLES[name]) for name in scaled])
-    total = np.zeros(SIZE + fixed.LIMBS, fixed.WORD)
+    power = messages.scale([messages.exponent(given[name], SAMPLES[name]) for name in scaled])
+    total = np.zeros(SIZE + messages.LIMBS, messages.WORD)
     for name in counted:
-        total += fixed.words(given[name], SAMPLES[name], power)
-    return fixed.numbers(total, power)
+        total += messages.words(given[name], SAMPLES[name], power)
+    return messages.numbers(total, power)
 
 
 @pytest.mark.parametrize("step", [KEYS, SHARES, SUMS, SECRETS])
@@ -99,7 +98,7 @@ def test_masked_changes_look_random():
     given = dict.fromkeys(NAMES, np.ones(SIZE, np.float32))
     play(given, lambda _, step, answer: seen.append(answer) or answer if step == SUMS else answer)
     for answer in seen:
-        found = np.frombuffer(answer, fixed.WORD, offset=messages.HEAD + messages.POWER.size)
+        found = np.frombuffer(answer, messages.WORD, offset=messages.HEAD + messages.POWER.size)
         assert len(np.unique(found)) > 0.999 * SIZE
         assert found.mean() == pytest.approx(2**31, rel=0.02)
 

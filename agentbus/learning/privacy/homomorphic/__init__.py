@@ -36,8 +36,7 @@ from typing import TYPE_CHECKING
 from ....errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from ._coordinator import EncryptedRound
-    from ._learner import EncryptingLearner
+    from ._protocol import EncryptedRound, EncryptingLearner
 
 MOST = 1000
 """Learners whose ciphertexts can be added: each brings noise, and too much of it would spoil the sum."""
@@ -58,7 +57,7 @@ class Homomorphic:
         """
         if len(names) > MOST:
             raise ConfigurationError(f"homomorphic() with {len(names)} learners: sample at most {MOST} for a round")
-        from ._coordinator import EncryptedRound
+        from ._protocol import EncryptedRound
 
         return EncryptedRound(names, size)
 
@@ -76,7 +75,7 @@ def homomorphic() -> Homomorphic:
 def client(_name: str) -> EncryptingLearner:
     """A learner's side of a new round. Raises `ConfigurationError` if an extra is not installed."""
     _check_installed()
-    from ._learner import EncryptingLearner
+    from ._protocol import EncryptingLearner
 
     return EncryptingLearner()
 

@@ -11,7 +11,6 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
 
 from ..._weights import Vector
-from . import _fixed_point as fixed
 from . import _messages as messages
 from . import _secret_sharing as secret
 from ._secret_sharing import SIZE
@@ -99,7 +98,7 @@ class MaskedRound:
         self._sharing = [self._roster.index(name) for name in good]
         flags = messages.flags(self._sharing, len(self._roster))
         sealed = [messages.slices(each, messages.SEALED) for each in good.values()]
-        self._length = messages.POWER.size + (self._size + fixed.LIMBS) * fixed.WORD.itemsize
+        self._length = messages.POWER.size + (self._size + messages.LIMBS) * messages.WORD.itemsize
         self._messages = {
             self._roster[at]: self._head() + flags + b"".join(each[at] for each in sealed) for at in self._sharing
         }
@@ -113,9 +112,9 @@ class MaskedRound:
             del good[name]
         self._check(good)
         (self._power,) = messages.POWER.unpack(common)
-        self._words = np.zeros(self._size + fixed.LIMBS, fixed.WORD)
+        self._words = np.zeros(self._size + messages.LIMBS, messages.WORD)
         for answer in good.values():
-            self._words += np.frombuffer(answer, fixed.WORD, offset=messages.POWER.size)
+            self._words += np.frombuffer(answer, messages.WORD, offset=messages.POWER.size)
         self._summed = [self._roster.index(name) for name in good]
         self._length = len(self._sharing) * SIZE
         self._messages = self._to(list(good), messages.flags(self._summed, len(self._roster)))
@@ -139,6 +138,6 @@ class MaskedRound:
             for other in self._summed:
                 mask = secret.stream(secret.agreed(found, self._keys[other][SIZE : 2 * SIZE]), self._round_id)
                 (minus if at > other else plus).append(mask)
-        fixed.mask(self._words, plus, minus)
-        self._total = fixed.numbers(self._words, self._power)
+        messages.mask(self._words, plus, minus)
+        self._total = messages.numbers(self._words, self._power)
         self.counted = [self._roster[at] for at in self._summed]

@@ -10,7 +10,6 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
 
 from ..._weights import Vector
-from . import _fixed_point as fixed
 from . import _messages as messages
 from . import _secret_sharing as secret
 from ._secret_sharing import PRIME, SIZE
@@ -52,7 +51,7 @@ class MaskedLearner:
         if change is None or change.size != size:
             raise ValueError("wrong shape")
         self._change, self._samples = change, samples
-        self._exponent = fixed.exponent(change, samples)
+        self._exponent = messages.exponent(change, samples)
         return self._publics()
 
     def _publics(self) -> list[bytes]:
@@ -85,11 +84,11 @@ class MaskedLearner:
             raise ValueError("shares of other learners")
         for at, each in zip(left, sealed, strict=True):
             self._shares[at] = secret.unseal(self._sealed_with(at), self._round_id, at, each)
-        power = fixed.scale([messages.POWER.unpack(each[2 * SIZE :])[0] for each in self._shares.values()])
-        total = fixed.words(self._change, self._samples, power)
+        power = messages.scale([messages.POWER.unpack(each[2 * SIZE :])[0] for each in self._shares.values()])
+        total = messages.words(self._change, self._samples, power)
         own = secret.stream(secret.as_bytes(self._own), self._round_id)
         later = [self._mask_with(at) for at in left if at > self._me]
-        fixed.mask(total, [own, *later], [self._mask_with(at) for at in left if at < self._me])
+        messages.mask(total, [own, *later], [self._mask_with(at) for at in left if at < self._me])
         return [messages.POWER.pack(power), total.data]
 
     def _mask_with(self, other: int) -> CipherContext:

@@ -2,7 +2,7 @@
 
 `noise` protects the whole participation of one learner, with all its examples and in all rounds, from everyone who
 receives the models. `epsilon` measures that protection. With few learners the noise drowns what they have learned, and
-`agentbus.learning.privacy._local_noise` is the better choice because it protects single examples.
+`agentbus.learning.privacy._noise` is the better choice because it protects single examples.
 
 The protection has these limits:
 
@@ -15,19 +15,20 @@ The protection has these limits:
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from math import inf
-from typing import ClassVar
+from math import inf, prod, tau
+from typing import Any, ClassVar
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..._validation import count, number, shown
 from ...errors import ConfigurationError
 from .._aggregation_rules import Combined
-from .._weights import Vector
-from ._epsilon import epsilon
-from ._secure_random import normal
+from .._weights import Array, Vector, Weights
+from ._accounting import epsilon
 
 
 def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, learners: int | None = None) -> Noise:
@@ -119,9 +120,89 @@ class Noise:
         return Combined(self.expecting(self.expected or max(len(updates), 1)).add_to_sum(total, at))
 
     def epsilon(self, *, rounds: int, sample: float = 1.0, delta: float = 1e-5) -> float:
-        """The epsilon of a learner after this many rounds: see `agentbus.learning.privacy._epsilon.epsilon`.
+        """The epsilon of a learner after this many rounds: see `agentbus.learning.privacy._accounting.epsilon`.
 
         Learners that drop out do not change it: one that is not there adds nothing to the sum, one that is adds `clip`
         at most, and the noise is the same.
         """
         return epsilon(sample=sample, sigma=self.sigma, rounds=rounds, delta=delta)
+
+
+def noisy_gradients(
+    gradients: Weights, *, sigma: float, clip: float, batch: float, rng: np.random.Generator | None = None
+) -> list[Array]:
+    """The mean gradient of a batch: each example's is shortened to `clip`, and Gaussian noise is added to their sum.
+
+    Abadi et al. 2016, "Deep Learning with Differential Privacy" (DP-SGD).
+
+    This protects each example from everyone who receives the learner's updates, including the coordinator, even if
+    they know all other examples. It does not hide that the learner took part, how many examples it has, its metrics,
+    or what many of its examples have in common. A person with several examples in the data is protected less.
+
+    ::
+
+        def fit(self, weights, plan):
+            for _ in range(plan["steps"]):
+                drawn = self.rng.random(len(self.x)) < plan["batch"] / len(self.x)      # Poisson sampling
+                single = gradients(weights, self.x[drawn], self.y[drawn])               # one for each example
+                step = noisy_gradients(single, sigma=4.0, clip=1.0, batch=plan["batch"])
+                weights = [each - 0.1 * change for each, change in zip(weights, step)]
+            return Update(weights, samples=len(self.x))
+
+        epsilon(sample=batch / len(x), sigma=4.0, rounds=steps * rounds, delta=1e-5)    # per example
+
+    Args:
+        gradients: for each array of weights one of its shape with another axis before it, that of the examples. An
+            example's gradient is all that it has in these arrays. There may be no examples.
+        sigma: the noise's standard deviation, as a multiple of `clip`.
+        clip: the greatest Euclidean length of an example's gradient.
+        batch: how many examples are drawn on average. The sum is divided by it.
+        rng: makes the noise repeatable, for tests. Without it, the noise comes from the operating system's
+            cryptographically secure generator.
+
+    Returns:
+        Arrays of the shapes of the weights, and of the types of the gradients.
+
+    Raises:
+        ConfigurationError: a number is out of its range, or the arrays differ in their number of examples.
+    """
+    sigma, clip, batch = number("sigma", sigma), number("clip", clip), number("batch", batch)
+    if not (0 <= sigma < inf and 0 < clip < inf and 0 < batch < inf):
+        given = f"sigma={shown(sigma)}, clip={shown(clip)}, batch={shown(batch)}"
+        raise ConfigurationError(f"noisy_gradients({given}): use sigma from 0, clip and batch above 0")
+    counts = {each.shape[:1] for each in gradients}
+    if len(counts) != 1 or () in counts:
+        raise ConfigurationError(
+            "noisy_gradients: use arrays whose first axis is that of the examples, all equally long"
+        )
+    squares: Any = sum(np.square(each, dtype=np.float64).sum(tuple(range(1, each.ndim))) for each in gradients)
+    factors = clip / np.maximum(np.sqrt(squares), clip)
+    found: list[Array] = []
+    for each in gradients:
+        total = np.tensordot(factors, each, 1) + normal(sigma * clip, each.shape[1:], rng)
+        found.append((total / batch).astype(each.dtype))
+    return found
+
+
+BLOCK = 1 << 16
+"""Numbers that are made at once, so that a large model needs little extra memory."""
+
+
+def normal(deviation: float, shape: tuple[int, ...], rng: np.random.Generator | None) -> NDArray[np.float64]:
+    """Return Gaussian noise with mean 0, from `rng` if one is given and otherwise from the secure generator."""
+    if rng is not None:
+        return rng.normal(0.0, deviation, shape)
+    found = np.empty(prod(shape))
+    for start in range(0, found.size, BLOCK):
+        part = found[start : start + BLOCK]
+        part[:] = _standard_normal((part.size + 1) // 2)[: part.size]
+    found *= deviation
+    return found.reshape(shape)
+
+
+def _standard_normal(pairs: int) -> NDArray[np.float64]:
+    """Turn pairs of uniform numbers into pairs of independent Gaussian numbers (the Box-Muller transform)."""
+    bits = np.frombuffer(os.urandom(16 * pairs), np.uint64).reshape(2, pairs)
+    uniform = (bits + 0.5) * 2.0**-64  # above 0, so that the logarithm is finite
+    radius, angle = np.sqrt(-2.0 * np.log(uniform[0])), tau * uniform[1]
+    return np.concatenate([radius * np.cos(angle), radius * np.sin(angle)])

@@ -3,26 +3,104 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from struct import Struct
 
 import numpy as np
+from nacl.exceptions import CryptoError
+from nacl.public import PrivateKey, PublicKey, SealedBox
+from nacl.secret import SecretBox
+from nacl.utils import random
+from numpy.typing import NDArray
 
 from ..._weights import Vector
-from ._ciphers import SLOTS, Sum
-from ._messages import (
-    COUNTERS,
-    DECRYPT,
-    ENCRYPT,
-    FIT,
-    HIGHEST,
-    KEY,
-    LOWEST,
-    MAKE,
-    POWER,
-    PUBLIC_BYTES,
-    SEALED_BYTES,
-    from_integers,
-    unit,
-)
+from ._ciphers import SLOTS, Cipher, Sum, new_key
+
+KEY, MAKE, FIT, ENCRYPT, DECRYPT = b"k", b"m", b"f", b"e", b"d"
+POWER = Struct("<h")
+LOWEST, HIGHEST = -1074, 1024
+"""The powers of two among floats. A change of nothing but zeros has the lowest."""
+
+PUBLIC_BYTES = 32
+SEALED_BYTES = 80
+"""A key of 32 bytes, sealed for one learner."""
+BITS = 30
+"""What a sum of integers may have, without the sign."""
+COUNTERS = 2
+"""Integers after the weights: the samples' lower 20 bits, and the others."""
+
+
+def power(scaled: Vector) -> int:
+    """The least power of two above all numbers."""
+    largest = float(np.abs(scaled).max(initial=0.0))
+    return int(np.frexp(largest)[1]) if largest else LOWEST
+
+
+def unit(powers: list[int]) -> int:
+    """The power of two that the integers count, so that the sum of all learners' fits."""
+    return max(powers) - BITS + (len(powers) - 1).bit_length()
+
+
+def to_integers(scaled: Vector, samples: int, counted: int) -> NDArray[np.int64]:
+    """samples * change in units of 2^counted, and the samples. Raises `ValueError` if it can't be added."""
+    if power(scaled) - counted > BITS or not 0 < samples < 1 << 40:
+        raise ValueError(f"a change of {samples} samples does not fit in units of 2^{counted}")
+    numbers = np.rint(np.ldexp(scaled, -counted)).astype(np.int64)
+    return np.append(numbers, (samples & 0xFFFFF, samples >> 20))
+
+
+def from_integers(total: NDArray[np.int32], counted: int) -> tuple[Vector, int]:
+    """The sum of samples * change, and that of the samples."""
+    low, high = (int(each) for each in total[-COUNTERS:])
+    return np.ldexp(total[:-COUNTERS].astype(np.float64), counted), low + (high << 20)
+
+
+class EncryptingLearner:
+    """What a learner does in one round."""
+
+    def __init__(self) -> None:
+        self._own = PrivateKey.generate()
+        self._cipher: Cipher | None = None
+        self._scaled: Vector = np.zeros(0)
+        self._samples = 0
+
+    def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
+        """The answer to one message. Raises `ValueError` if the message is false or comes out of turn."""
+        step, body = data[:1], data[1:]
+        if step == KEY:
+            return bytes(self._own.public_key)
+        if step == MAKE:
+            return _make(body)
+        if step == FIT and change is not None:
+            return self._fit(body, change, samples)
+        if step == ENCRYPT and self._cipher and len(body) == POWER.size:
+            return self._cipher.encrypt(to_integers(self._scaled, self._samples, *POWER.unpack(body)))
+        if step == DECRYPT and self._cipher:
+            return self._cipher.decrypt(body).astype("<i4", copy=False).tobytes()
+        raise ValueError(f"a message of step {step!r} that is false or out of turn")
+
+    def _fit(self, body: bytes, change: Vector, samples: int) -> bytes:
+        try:
+            key = SealedBox(self._own).decrypt(body[:SEALED_BYTES])
+            self._cipher = Cipher(SecretBox(key).decrypt(body[SEALED_BYTES:]))
+        except (CryptoError, TypeError) as error:
+            raise ValueError(f"the round's key can't be opened: {error}") from None
+        with np.errstate(over="ignore"):
+            self._scaled, self._samples = np.multiply(change, samples, dtype=np.float64), samples
+        if not np.isfinite(self._scaled).all():
+            raise ValueError("a change that is not finite")
+        return POWER.pack(power(self._scaled))
+
+
+def _make(publics: bytes) -> bytes:
+    """Makes the round's key, and seals it for each learner."""
+    key = random(SecretBox.KEY_SIZE)
+    each = (publics[at : at + PUBLIC_BYTES] for at in range(0, len(publics), PUBLIC_BYTES))
+    try:
+        sealed = [SealedBox(PublicKey(public)).encrypt(key) for public in each]
+    except (CryptoError, TypeError) as error:
+        raise ValueError(f"a false public key: {error}") from None
+    return b"".join(sealed) + SecretBox(key).encrypt(new_key())
+
 
 LEAST = 2
 """Learners in a sum: that of one would be its change."""

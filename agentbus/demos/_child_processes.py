@@ -12,14 +12,15 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import Callable, Mapping, Sequence
+import sys
+import threading
+from collections.abc import Callable, Coroutine, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, cast
 
-from agentbus.demos._child_environment import environment
 from agentbus.transports.server_guardian import die_with_parent
 
 RESTART_S = 1.0
@@ -54,7 +55,7 @@ class Crew:
         failed: done, with `MemberFailed`, when one is given up.
     """
 
-    def __init__(self, command: Command, folder: Path, hear: Hearer, *, restart_s: float = RESTART_S) -> None:
+    def __init__(self, command: Command, folder: Path, hear: Hearer, *, restart_s: float | None = RESTART_S) -> None:
         self._command = command
         self._folder = folder
         self._hear = hear
@@ -104,6 +105,17 @@ class Crew:
         log = self._log(name)
         return log.read_text("utf-8", "replace")[-TAIL:] if log.exists() else ""
 
+    async def supervise(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run `work`. If a child process is given up first, cancel `work` and raise `MemberFailed`."""
+        task = asyncio.create_task(work, name="work")
+        try:
+            await asyncio.wait([task, self.failed], return_when=asyncio.FIRST_COMPLETED)
+            if self.failed.done():
+                self.failed.result()
+            await task
+        finally:
+            task.cancel()
+
     async def end(self) -> None:
         """Ends all: asks, waits, kills."""
         self._over.set()
@@ -135,6 +147,8 @@ class Crew:
         silent = 0
         while not self._over.is_set():
             told = await self._live(name)
+            if self._restart_s is None:
+                return
             silent = 0 if told else silent + 1
             if silent == MAX_LIVES_WITHOUT_WORD and not self.failed.done():
                 text = f"{name} ended {silent} times before it was up. Its log ends:\n{self.tail(name)}"
@@ -183,3 +197,61 @@ class Crew:
 
     def _log(self, name: str) -> Path:
         return self._folder / f"{name}.log"
+
+
+RESTART_WITHIN_S = 1.0
+"""Seconds that a process may take to end in order when it has to begin a new life."""
+RESTARTED = 3
+"""The exit status of one that took longer."""
+
+
+class Parent:
+    """The demo, as one of its processes sees it.
+
+    Args:
+        name: the process's own, as the demo knows it.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def tell(self, word: str, **facts: Any) -> None:
+        """Tells it something."""
+        with suppress(OSError):  # it is gone: so are we, in a moment
+            os.write(sys.stdout.fileno(), json.dumps({"word": word, **facts}).encode() + b"\n")
+
+    def read_log(self, logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+        """A processor of structlog: tells the demo which shards this process puts down, and why."""
+        if event.get("event") == "shard put down":
+            self.tell("put down", shard=event["shard"], reason=event["reason"])
+        return event
+
+    def restart(self, agent: str, reason: str) -> None:
+        """Ends this process, so that the demo restarts it as a service manager
+        would."""
+        self.tell("restarting", reason=reason)
+        hard = threading.Timer(RESTART_WITHIN_S, os._exit, (RESTARTED,))
+        hard.daemon = True
+        hard.start()
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    async def listen(self, hear: Callable[[Mapping[str, Any]], None]) -> None:
+        """Hears what it says, until it is gone; then asks this process to end."""
+        reader = asyncio.StreamReader()
+        loop = asyncio.get_running_loop()
+        await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+        async for line in reader:
+            hear(json.loads(line))
+        os.kill(os.getpid(), signal.SIGTERM)
+
+
+def environment() -> dict[str, str]:
+    """This process's environment, with two changes. A child finds the modules that this process finds, whatever lies in
+    the working directory. It computes in one thread, as all of them share the cores."""
+    return {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join(sys.path),
+        "PYTHONSAFEPATH": "1",
+        "OPENBLAS_NUM_THREADS": "1",
+        "OMP_NUM_THREADS": "1",
+    }
