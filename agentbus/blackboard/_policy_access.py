@@ -16,7 +16,7 @@ from ._machine import Gossip
 from ._model import Add, Put
 
 
-class Host(Protocol):
+class BoardHost(Protocol):
     """The board's side of a seat."""
 
     @property
@@ -47,7 +47,7 @@ class Seat:
 
     __slots__ = ("_agent", "_behavior", "_host")
 
-    def __init__(self, host: Callable[[], Host], agent: Agent, behavior: str) -> None:
+    def __init__(self, host: Callable[[], BoardHost], agent: Agent, behavior: str) -> None:
         agent.policy(behavior)  # raises if there is none; it is read at each call, because a restart replaces it
         self._host = host
         self._agent = agent
@@ -128,7 +128,7 @@ class Seat:
     def _board(self) -> Board:
         return self._here().machine.board
 
-    def _here(self) -> Host:
+    def _here(self) -> BoardHost:
         self._check()
         return self._host()
 

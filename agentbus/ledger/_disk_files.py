@@ -45,7 +45,7 @@ TRUSTED = frozenset({"ext4", "xfs"})
 MOUNTS = Path("/proc/self/mountinfo")
 
 
-class Disk:
+class LogDirectory:
     """The files below one folder.
 
     Args:

@@ -1,4 +1,4 @@
-"""A log in a folder, for agents: runs `Disk` in threads, so that a slow disk does not block the event loop."""
+"""A log in a folder, for agents: runs `LogDirectory` in threads, so that a slow disk does not block the event loop."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ..transports._interface import Transport
-from ._disk_files import TEMPORARY, Disk
+from ._disk_files import TEMPORARY, LogDirectory
 from ._store import Batch
 from ._tiles import MAX_ENTRY, File, place_of
 
@@ -18,12 +18,12 @@ class Folder:
 
     Args:
         path: the folder; made when it is missing.
-        sync: see `Disk`.
+        sync: see `LogDirectory`.
     """
 
     def __init__(self, path: str | os.PathLike[str], *, sync: bool = True) -> None:
         self.max_entry = MAX_ENTRY
-        self._disk = Disk(Path(path), sync=sync)
+        self._disk = LogDirectory(Path(path), sync=sync)
 
     @property
     def torn(self) -> int:

@@ -1,4 +1,4 @@
-"""A log: records in, checkpoints and proofs out, over any `Store`.
+"""A log: records in, checkpoints and proofs out, over any `LogStore`.
 
 Invariants: `append` returns when the records are durable; a checkpoint covers only durable records, and is written
 after all its tiles. So a log that is opened again is at least as long as anything it has signed. `append` and `seal`
@@ -17,8 +17,8 @@ from ..errors import AgentBusError, LedgerInvalid
 from ._merkle import EMPTY, Range, consistency_ranges, inclusion_ranges, perfect, range_hash, root_of
 from ._signed_checkpoints import Checkpoint, Note, open_checkpoint, sign
 from ._signers import Key, Signer, check_key_name
-from ._store import CHECKPOINT, Store
-from ._tiles import BUNDLE, WIDTH, Place, Tail, decode_bundle, edge, hashes_in, place_of, tile_of
+from ._store import CHECKPOINT, LogStore
+from ._tiles import BUNDLE, WIDTH, Tail, TileAddress, decode_bundle, edge, hashes_in, place_of, tile_of
 
 KEPT_TILES = 256
 """Full tiles that are remembered, for proofs."""
@@ -43,7 +43,7 @@ class Log:
         mended: whether tiles had to be written anew when the log was opened.
     """
 
-    def __init__(self, store: Store, signer: Signer) -> None:
+    def __init__(self, store: LogStore, signer: Signer) -> None:
         self.checkpoint: Checkpoint | None = None
         self.note: Note | None = None
         self.mended = False
@@ -87,7 +87,7 @@ class Log:
         if content is not None:
             self.note, self.checkpoint = open_checkpoint(content, self._key)
             size, root = self.checkpoint.size, self.checkpoint.root
-        found: dict[Place, bytes] = {}
+        found: dict[TileAddress, bytes] = {}
         try:
             for place in edge(size):
                 found[place] = await self._edge_file(place)
@@ -113,7 +113,7 @@ class Log:
         """The edge, of all records anew; writes all tiles."""
         tail = Tail()
         for first in range(0, size, WIDTH):
-            place = Place(BUNDLE, first // WIDTH, min(WIDTH, size - first))
+            place = TileAddress(BUNDLE, first // WIDTH, min(WIDTH, size - first))
             tail.extend(decode_bundle(await self._edge_file(place))[: place.width])
             if tail.size != first + place.width:
                 raise LedgerInvalid(f"record {tail.size} is missing", index=tail.size, path=place.path)
@@ -126,7 +126,7 @@ class Log:
         await self._store.settle()
         return tail
 
-    async def _edge_file(self, place: Place) -> bytes:
+    async def _edge_file(self, place: TileAddress) -> bytes:
         """A file, or a wider one that was written for a later checkpoint that was not."""
         content = await self._store.read(place.path) or await self._store.read(place._replace(width=WIDTH).path)
         if content is None:
@@ -261,7 +261,7 @@ class Log:
     async def _tile(self, level: int, number: int) -> Sequence[bytes]:
         if number == (self._tail.size >> 8 * level) >> 8:
             return self._tail.row(level)
-        path = Place(level, number).path
+        path = TileAddress(level, number).path
         known = self._tiles.get(path)
         if known is None:
             content = self._tail.filled.get(path) or self._unsealed.get(path) or await self._store.read(path)

@@ -33,7 +33,7 @@ class Outcome(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class CosignedCheckpoint:
     """A cosigned checkpoint, and the log's note of it."""
 
     checkpoint: Checkpoint
@@ -41,7 +41,7 @@ class Held:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Offered:
+class OfferedCheckpoint:
     """A checkpoint with a verified signature, and a proof.
 
     Attributes:
@@ -71,7 +71,7 @@ class Evidence:
 class Cosign:
     """Store the checkpoint, then cosign it."""
 
-    held: Held
+    held: CosignedCheckpoint
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +79,11 @@ class Refuse:
     """Refuse the checkpoint. `held` is the remembered checkpoint that contradicts it, if there is one."""
 
     outcome: Outcome
-    held: Held | None
+    held: CosignedCheckpoint | None
 
 
 @dataclass(frozen=True, slots=True)
-class Accuse:
+class StoreEvidence:
     """Store evidence, under this number among those of its log and outcome."""
 
     origin: str
@@ -91,7 +91,7 @@ class Accuse:
     evidence: Evidence
 
 
-Effect = Cosign | Refuse | Accuse
+Effect = Cosign | Refuse | StoreEvidence
 
 
 class WitnessMachine:
@@ -103,16 +103,18 @@ class WitnessMachine:
     """
 
     def __init__(
-        self, held: Mapping[str, Held] | None = None, accused: Mapping[tuple[str, Outcome], int] | None = None
+        self,
+        held: Mapping[str, CosignedCheckpoint] | None = None,
+        accused: Mapping[tuple[str, Outcome], int] | None = None,
     ) -> None:
         self._held = dict(held or {})
         self._accused = dict(accused or {})
 
-    def held(self, origin: str) -> Held | None:
+    def held(self, origin: str) -> CosignedCheckpoint | None:
         """The newest cosigned checkpoint of a log."""
         return self._held.get(origin)
 
-    def handle(self, event: Offered, now: float) -> list[Effect]:
+    def handle(self, event: OfferedCheckpoint, now: float) -> list[Effect]:
         """Decides about a checkpoint. `now` is not used."""
         offered, held = event.checkpoint, self._held.get(event.checkpoint.origin)
         if held is None:
@@ -132,16 +134,16 @@ class WitnessMachine:
         """It waits for nothing."""
         return None
 
-    def _cosign(self, event: Offered) -> list[Effect]:
-        held = Held(event.checkpoint, event.note)
+    def _cosign(self, event: OfferedCheckpoint) -> list[Effect]:
+        held = CosignedCheckpoint(event.checkpoint, event.note)
         self._held[event.checkpoint.origin] = held
         return [Cosign(held)]
 
-    def _refuse(self, outcome: Outcome, held: Held, event: Offered) -> list[Effect]:
+    def _refuse(self, outcome: Outcome, held: CosignedCheckpoint, event: OfferedCheckpoint) -> list[Effect]:
         refusal: list[Effect] = [Refuse(outcome, held)]
         accused = (event.checkpoint.origin, outcome)
         number = self._accused.get(accused, 0)
         if number < MAX_EVIDENCE:
             self._accused[accused] = number + 1
-            refusal.insert(0, Accuse(event.checkpoint.origin, number, Evidence(outcome, held.note, event.note)))
+            refusal.insert(0, StoreEvidence(event.checkpoint.origin, number, Evidence(outcome, held.note, event.note)))
         return refusal

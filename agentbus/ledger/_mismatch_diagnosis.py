@@ -22,7 +22,7 @@ REMEMBERED = 16
 """Bundles and tiles, of those that were read last."""
 
 
-class Comparison:
+class TreeComparison:
     """Compares one log with a root.
 
     Args:

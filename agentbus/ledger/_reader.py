@@ -11,7 +11,7 @@ from pathlib import Path
 from ..errors import LedgerInvalid
 from ._disk_files import content_of
 from ._merkle import HASH_BYTES, Range, consistency_ranges, inclusion_ranges, range_hash, root_of
-from ._tiles import BUNDLE, HEIGHT, WIDTH, Place, hashes_in, split_bundle, tile_of
+from ._tiles import BUNDLE, HEIGHT, WIDTH, TileAddress, hashes_in, split_bundle, tile_of
 
 KEPT_TILES = 64
 KEPT_NODES = 8192
@@ -51,11 +51,11 @@ class Reader:
         self._tile = lru_cache(KEPT_TILES)(self.tile)
         self._shared = lru_cache(KEPT_NODES)(self._fold)
 
-    def place(self, level: int, number: int) -> Place:
+    def place(self, level: int, number: int) -> TileAddress:
         """The tile or bundle of a number, as wide as `size` makes it."""
-        return Place(level, number, min(WIDTH, (self.size >> HEIGHT * max(level, 0)) - number * WIDTH))
+        return TileAddress(level, number, min(WIDTH, (self.size >> HEIGHT * max(level, 0)) - number * WIDTH))
 
-    def find(self, place: Place) -> tuple[Place, bytes]:
+    def find(self, place: TileAddress) -> tuple[TileAddress, bytes]:
         """A tile or bundle, and its width. One at the right edge may have grown since.
 
         Raises:
@@ -72,7 +72,7 @@ class Reader:
                     raise LedgerInvalid(text, index=place.first, path=place.path) from None
         raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
 
-    def _candidates(self, place: Place) -> Iterator[Place]:
+    def _candidates(self, place: TileAddress) -> Iterator[TileAddress]:
         """Where a tile of the edge may lie by now."""
         yield place
         if place.width < WIDTH:

@@ -38,7 +38,7 @@ Taken = tuple[bytes, asyncio.Future[int] | None]
 """A record's bytes, and the future of a caller that waits for it to be durable."""
 
 
-class Answer:
+class BufferedReply:
     """Parts of one answer.
 
     Attributes:
@@ -64,16 +64,16 @@ class Answer:
         self.outcome = ""
 
 
-class Answers:
+class ReplyCollector:
     """The answers that a node is giving."""
 
     def __init__(self) -> None:
-        self._open: dict[tuple[str, int], Answer] = {}
+        self._open: dict[tuple[str, int], BufferedReply] = {}
 
     def __len__(self) -> int:
         return len(self._open)
 
-    def take(self, subject: str, frame: Frame, now_us: int, longest: int) -> Iterator[Answer]:
+    def take(self, subject: str, frame: Frame, now_us: int, longest: int) -> Iterator[BufferedReply]:
         """Takes the parts in a frame, and returns what is to be recorded now.
 
         Args:
@@ -92,12 +92,12 @@ class Answers:
             if answer is None:
                 if len(self._open) >= MOST:
                     yield self._open.pop(next(iter(self._open)))
-                answer = self._open[key] = Answer(subject, frame.type, now_us)
+                answer = self._open[key] = BufferedReply(subject, frame.type, now_us)
             answer.payloads.append(payload)
             answer.size += len(payload)
             answer.frame, answer.index = frame, index
 
-    def fail(self, subject: str, frame: Frame) -> Iterator[Answer]:
+    def fail(self, subject: str, frame: Frame) -> Iterator[BufferedReply]:
         """Takes a frame of errors, and returns the answers that they break off."""
         for index, request in enumerate(frame.answers):
             answer = self._open.pop((subject, request), None)
@@ -107,13 +107,13 @@ class Answers:
                 answer.outcome = getattr(error, "error_type", "") or type(error).__name__
                 yield answer
 
-    def since(self, before_us: float) -> Iterator[Answer]:
+    def since(self, before_us: float) -> Iterator[BufferedReply]:
         """Returns the answers whose first part was taken by that time. What follows of them gets records of its own."""
         for key in [key for key, answer in self._open.items() if answer.since_us <= before_us]:
             yield self._open.pop(key)
 
 
-class Asker(NamedTuple):
+class RequestOrigin(NamedTuple):
     """What is known of a request.
 
     Attributes:
@@ -127,30 +127,30 @@ class Asker(NamedTuple):
     first: str
 
 
-class Askers:
+class RequestIndex:
     """The senders of a node's latest requests."""
 
     def __init__(self) -> None:
-        self._old: dict[str, Asker] = {}
-        self._new: dict[str, Asker] = {}
+        self._old: dict[str, RequestOrigin] = {}
+        self._new: dict[str, RequestOrigin] = {}
 
     def add(self, record: Record) -> None:
         """Remembers the message of a record of kind `received`."""
         if len(self._new) >= KEPT:
             self._old, self._new = self._new, {}
         own = record.message_id
-        self._new[own[len(record.peer) :]] = Asker(record.peer, own, record.first or own)
+        self._new[own[len(record.peer) :]] = RequestOrigin(record.peer, own, record.first or own)
 
-    def of(self, inbox: str, number: int) -> Asker:
+    def of(self, inbox: str, number: int) -> RequestOrigin:
         """The request with that number whose answer goes to that inbox."""
         try:
             own = f":{int(inbox.rpartition('.')[2], 16)}:{number}"
         except ValueError:
-            return Asker("", "", "")
-        return self._new.get(own) or self._old.get(own) or Asker("", own, "")
+            return RequestOrigin("", "", "")
+        return self._new.get(own) or self._old.get(own) or RequestOrigin("", own, "")
 
 
-class Waiting(NamedTuple):
+class PendingRecord(NamedTuple):
     """A record that is not encoded yet: the function that encodes it, its arguments, and the future of a waiting
     caller."""
 
@@ -161,7 +161,7 @@ class Waiting(NamedTuple):
     written: asyncio.Future[int] | None
 
 
-class Intake:
+class RecordQueue:
     """The queue of one audit log.
 
     Args:
@@ -191,11 +191,11 @@ class Intake:
         self._room = room
         self._whole = whole
         self._clock = clock
-        self._queue: deque[Waiting] = deque()
+        self._queue: deque[PendingRecord] = deque()
         self._untold: Counter[Kind] = Counter()
         self._lost_from_us = 0
-        self._answers = Answers()
-        self._askers = Askers()
+        self._answers = ReplyCollector()
+        self._askers = RequestIndex()
 
     def __len__(self) -> int:
         return len(self._queue)
@@ -225,7 +225,7 @@ class Intake:
         keep = self._rules.keep(record.kind, record.subject, record.type)
         if keep is Keep.NOTHING:
             return False
-        if not self._add(record.kind, Waiting(self._entry, record, payload, keep, written)):
+        if not self._add(record.kind, PendingRecord(self._entry, record, payload, keep, written)):
             raise self.shut or Busy(f"{self._room} records wait to be logged: the log is behind; try again")
         return True
 
@@ -233,7 +233,7 @@ class Intake:
         """Adds a decision about a job. It is encoded later, when it is written."""
         keep = self._rules.keep(Kind.DECIDED, DECISION, DECISION)
         if keep is not Keep.NOTHING:
-            self._add(Kind.DECIDED, Waiting(self._decision, decided, None, keep, None))
+            self._add(Kind.DECIDED, PendingRecord(self._decision, decided, None, keep, None))
 
     def take_sent(self, subject: str, frame: Frame, but: str = "") -> None:
         """Adds the messages of a frame that is being sent, except those of one agent."""
@@ -248,19 +248,19 @@ class Intake:
             return
         for index, cause in zip(range(len(frame.payloads)), _causes(frame), strict=False):
             if _source(frame, index) != but and not (frame.parts and frame.parts[index] == 0):
-                self._add(Kind.SENT, Waiting(self._sent, (subject, frame, cause), index, keep, None))
+                self._add(Kind.SENT, PendingRecord(self._sent, (subject, frame, cause), index, keep, None))
 
     def take_begun(self, after_s: float = -inf) -> None:
         """Adds what there is of answers in parts that take at least that long already; by default of all."""
         if self._answers:
             self._add_answers(self._answers.since(self.now_us() - after_s * 1e6))
 
-    def _add_answers(self, answers: Iterable[Answer]) -> None:
+    def _add_answers(self, answers: Iterable[BufferedReply]) -> None:
         for answer in answers:
             keep = self._rules.keep(Kind.SENT, answer.subject, answer.type)
-            self._add(Kind.SENT, Waiting(self._answer, answer, None, keep, None))
+            self._add(Kind.SENT, PendingRecord(self._answer, answer, None, keep, None))
 
-    def _add(self, kind: Kind, waiting: Waiting) -> bool:
+    def _add(self, kind: Kind, waiting: PendingRecord) -> bool:
         if self.shut or len(self._queue) >= self._room:
             self.lost += 1
             self._lost_from_us = self._lost_from_us or self.now_us()
@@ -327,7 +327,7 @@ class Intake:
         subject, frame, cause = sent
         return self._entry(self._record(subject, frame, index, cause), frame.payloads[index], keep)
 
-    def _answer(self, answer: Answer, _: None, keep: Keep) -> bytes:
+    def _answer(self, answer: BufferedReply, _: None, keep: Keep) -> bytes:
         record = self._record(answer.subject, answer.frame, answer.index)
         record = replace(record, type=answer.type, outcome=answer.outcome)
         return self._entry(record, join_parts(answer.type, answer.payloads), keep)

@@ -27,11 +27,11 @@ from ._codec import CosignReply, CosignRequest, HealingAction, from_outcome
 from ._log import Log
 from ._machine import Outcome
 from ._model import Kind, LedgerConfig, Record
-from ._record_queue import LONGEST_S, Intake, Taken
+from ._record_queue import LONGEST_S, RecordQueue, Taken
 from ._recording_rules import Rules
-from ._signed_checkpoints import Checkpoint, Note, Signature
+from ._signed_checkpoints import Checkpoint, Note, NoteSignature
 from ._signers import COSIGNATURE, Key, Signer
-from ._store import WITNESSED, Store
+from ._store import WITNESSED, LogStore
 
 WITNESSES = 2
 """With fewer, a log has a warning."""
@@ -71,7 +71,7 @@ class Ledger(Agent):
 
     def __init__(
         self,
-        store: Store,
+        store: LogStore,
         signer: Signer,
         *,
         witnesses: Mapping[str, Key],
@@ -93,7 +93,7 @@ class Ledger(Agent):
         self._witnesses = dict(witnesses)
         self._held: dict[str, int] = {}
         self._hear = hear
-        self._intake = Intake(rules or Rules(), room=self.config.queue, whole=self.config.whole, clock=clock)
+        self._intake = RecordQueue(rules or Rules(), room=self.config.queue, whole=self.config.whole, clock=clock)
         self._writer: asyncio.Task[None] | None = None
         self._asker: asyncio.Task[None] | None = None
         self._sealed = asyncio.Event()
@@ -383,7 +383,7 @@ class Ledger(Agent):
             await self._store.write([(WITNESSED, bytes(witnessed))])
             self.witnessed = witnessed
 
-    async def _ask(self, name: str, note: Note, ctx: Context) -> Signature | None:
+    async def _ask(self, name: str, note: Note, ctx: Context) -> NoteSignature | None:
         """A witness's cosignature; None if it does not answer, or refuses."""
         checkpoint = note.checkpoint
         for _ in range(2):  # it may hold another size than this log remembers
@@ -409,9 +409,9 @@ class Ledger(Agent):
         request = CosignRequest(checkpoint=bytes(note), old_size=old, proof=proof)
         return await ctx.request(request, CosignReply, to=name, timeout_s=self.config.cosign_s)
 
-    def _cosignature(self, name: str, note: Note, reply: CosignReply, ctx: Context) -> Signature | None:
+    def _cosignature(self, name: str, note: Note, reply: CosignReply, ctx: Context) -> NoteSignature | None:
         try:
-            line = Signature.parse(reply.cosignature)
+            line = NoteSignature.parse(reply.cosignature)
             if note.plus([line]).signed_by(self._witnesses[name]):
                 self._held[name] = note.checkpoint.size
                 self.refused.pop(name, None)

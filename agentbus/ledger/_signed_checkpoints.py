@@ -57,7 +57,7 @@ class Checkpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Signature:
+class NoteSignature:
     """A line below a note: whose it is, by name and id, and the signature."""
 
     name: str
@@ -70,7 +70,7 @@ class Signature:
         return f"{_DASH}{self.name} {b64encode(self.key_id + self.content).decode()}\n"
 
     @classmethod
-    def parse(cls, line: str) -> Signature:
+    def parse(cls, line: str) -> NoteSignature:
         """Raises `LedgerInvalid`."""
         name, _, content = line.removeprefix(_DASH).removesuffix("\n").partition(" ")
         decoded = _decoded(content)
@@ -94,7 +94,7 @@ class Note:
     """
 
     text: str
-    signatures: tuple[Signature, ...] = ()
+    signatures: tuple[NoteSignature, ...] = ()
 
     @classmethod
     def parse(cls, content: bytes) -> Note:
@@ -109,7 +109,7 @@ class Note:
         lines = below.split("\n")
         if not blank or lines[-1] or len(lines) > MAX_SIGNATURES or any(c < " " and c != "\n" for c in whole):
             raise LedgerInvalid("not a signed note: it takes a text, an empty line, and lines of signatures")
-        return cls(text + "\n", tuple(Signature.parse(f"{line}\n") for line in lines[:-1]))
+        return cls(text + "\n", tuple(NoteSignature.parse(f"{line}\n") for line in lines[:-1]))
 
     def __bytes__(self) -> bytes:
         return f"{self.text}\n{''.join(signature.line for signature in self.signatures)}".encode()
@@ -127,7 +127,7 @@ class Note:
                 raise LedgerInvalid(f"the signature of {key.name!r} is not of this text: one of them was altered")
         return bool(lines)
 
-    def plus(self, signatures: Iterable[Signature]) -> Note:
+    def plus(self, signatures: Iterable[NoteSignature]) -> Note:
         """The note with more signatures, each once."""
         return replace(self, signatures=tuple(dict.fromkeys([*self.signatures, *signatures])))
 
@@ -135,14 +135,14 @@ class Note:
 def sign(checkpoint: Checkpoint, signer: Signer) -> Note:
     """The checkpoint as a note that its log has signed."""
     text = checkpoint.text
-    return Note(text, (Signature(signer.name, Key.of(signer, NOTE).id, signer.sign(text.encode())),))
+    return Note(text, (NoteSignature(signer.name, Key.of(signer, NOTE).id, signer.sign(text.encode())),))
 
 
-def cosign(note: Note, signer: Signer, time_s: int) -> Signature:
+def cosign(note: Note, signer: Signer, time_s: int) -> NoteSignature:
     """A witness's line below a note: that at this time, seconds since 1970, it had seen nothing newer of the log, and
     nothing that contradicts it."""
     content = time_s.to_bytes(8, "big") + signer.sign(_cosigned(note.text, time_s))
-    return Signature(signer.name, Key.of(signer, COSIGNATURE).id, content)
+    return NoteSignature(signer.name, Key.of(signer, COSIGNATURE).id, content)
 
 
 def open_checkpoint(content: bytes, key: Key | None = None) -> tuple[Note, Checkpoint]:

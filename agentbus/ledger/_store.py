@@ -52,7 +52,7 @@ class Files(Protocol):
         ...
 
 
-class Store(Files, Protocol):
+class LogStore(Files, Protocol):
     """A place for a log.
 
     Attributes:
@@ -101,7 +101,7 @@ class Store(Files, Protocol):
 
 
 class InBucket:
-    """A `Store` in a key-value bucket of a transport's streams: over NATS, JetStream.
+    """A `LogStore` in a key-value bucket of a transport's streams: over NATS, JetStream.
 
     A second writer fails at its first record, because each record is created once under its number.
 
@@ -152,24 +152,24 @@ class InBucket:
             await self._bucket.put(self._under + path, content)
 
     async def put(self, files: Sequence[File]) -> None:
-        """See `Store`."""
+        """See `LogStore`."""
         await self.write(files)
 
     async def settle(self) -> None:
-        """See `Store`: each was durable when it was put."""
+        """See `LogStore`: each was durable when it was put."""
 
     async def remove(self, paths: Iterable[str]) -> None:
-        """See `Store`."""
+        """See `LogStore`."""
         for path in paths:
             await self._bucket.purge(self._under + path)
 
     async def partials(self) -> list[str]:
-        """See `Store`."""
+        """See `LogStore`."""
         found = await self._bucket.keys(f"{self._under}*.*")  # a full tile's path has no dot
         return [key.removeprefix(self._under) for key in found]
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
-        """See `Store`."""
+        """See `LogStore`."""
         room = self._bucket.max_value
         batch: list[bytes] = []
         length, begin = 0, first
@@ -195,7 +195,7 @@ class InBucket:
                 ) from None
 
     async def journal(self) -> list[Batch]:
-        """See `Store`."""
+        """See `LogStore`."""
         batches: list[Batch] = []
         start = self._under + JOURNAL
         for entry in await self._bucket.entries(f"{self._under}*"):
@@ -204,10 +204,10 @@ class InBucket:
         return sorted(batches)
 
     async def turn_journal(self) -> None:
-        """See `Store`."""
+        """See `LogStore`."""
 
     async def drop_journal(self, before: int) -> None:
-        """See `Store`."""
+        """See `LogStore`."""
         start = self._under + JOURNAL
         end = f"{start}{before:020}"
         for key in await self._bucket.keys(f"{self._under}*"):

@@ -31,7 +31,7 @@ File = tuple[str, bytes]
 _PATH = re.compile(r"tile/(entries|0|[1-9]\d?)/((?:x\d{3}/)*\d{3})(?:\.p/([1-9]\d{0,2}))?")
 
 
-class Place(NamedTuple):
+class TileAddress(NamedTuple):
     """A tile or bundle: its level, its number within the level, and how many hashes or records it has."""
 
     level: int
@@ -54,23 +54,23 @@ class Place(NamedTuple):
         return self.number << HEIGHT * (max(self.level, 0) + 1)
 
 
-def place_of(path: str) -> Place | None:
+def place_of(path: str) -> TileAddress | None:
     """The tile or bundle of a path; None for other paths."""
     match = _PATH.fullmatch(path)
     if match is None:
         return None
     level, folders, width = match.groups()
     number = int(folders.replace("x", "").replace("/", ""))
-    place = Place(BUNDLE if level == "entries" else int(level), number, int(width or WIDTH))
+    place = TileAddress(BUNDLE if level == "entries" else int(level), number, int(width or WIDTH))
     return place if place.path == path else None
 
 
-def edge(size: int) -> list[Place]:
+def edge(size: int) -> list[TileAddress]:
     """The partial tiles and the partial bundle of a tree of `size` leaves."""
-    places = [Place(BUNDLE, size >> HEIGHT, size % WIDTH)]
+    places = [TileAddress(BUNDLE, size >> HEIGHT, size % WIDTH)]
     level = 0
     while rest := size >> HEIGHT * level:
-        places.append(Place(level, rest >> HEIGHT, rest % WIDTH))
+        places.append(TileAddress(level, rest >> HEIGHT, rest % WIDTH))
         level += 1
     return [place for place in places if place.width]
 
@@ -147,7 +147,7 @@ class Tail:
         self._rows: list[list[bytes]] = [[]]
 
     @classmethod
-    def at(cls, size: int, read: Callable[[Place], bytes]) -> Tail:
+    def at(cls, size: int, read: Callable[[TileAddress], bytes]) -> Tail:
         """The edge of a tree of `size` leaves, from the files of `edge`."""
         tail = cls()
         tail.size = size
@@ -171,11 +171,11 @@ class Tail:
                 self._turn()
 
     def _turn(self) -> None:
-        self.filled[Place(BUNDLE, self.size // WIDTH - 1).path] = encode_bundle(self._entries)
+        self.filled[TileAddress(BUNDLE, self.size // WIDTH - 1).path] = encode_bundle(self._entries)
         self._entries = []
         level = 0
         while len(row := self._rows[level]) == WIDTH:
-            self.filled[Place(level, (self.size >> HEIGHT * (level + 1)) - 1).path] = b"".join(row)
+            self.filled[TileAddress(level, (self.size >> HEIGHT * (level + 1)) - 1).path] = b"".join(row)
             self._rows[level] = []
             level += 1
             if level == len(self._rows):

@@ -16,13 +16,13 @@ from functools import lru_cache
 from pathlib import Path
 
 from ..errors import LedgerInvalid
-from ._disk_files import LOCK, TEMPORARY, Disk, content_of
-from ._mismatch_diagnosis import Comparison
+from ._disk_files import LOCK, TEMPORARY, LogDirectory, content_of
+from ._mismatch_diagnosis import TreeComparison
 from ._reader import ATTEMPTS, Finding, Reader
 from ._signed_checkpoints import Checkpoint, open_checkpoint
 from ._signers import COSIGNATURE, NOTE, Key
 from ._store import CHECKPOINT, JOURNAL, WITNESSED, Batch, Files
-from ._tiles import BUNDLE, HEIGHT, WIDTH, File, Place, decode_bundle, place_of
+from ._tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, place_of
 
 MAX_FINDINGS = 10_000
 """More are not listed."""
@@ -90,7 +90,7 @@ class _Audit:
     def run(self, given: Sequence[bytes]) -> Report:
         # Both before the checkpoint, which is written between them: so a log that grows meanwhile shows no gap.
         batches, beside = self._read_journal(), self._beside()
-        paths = Disk(self._folder).paths()
+        paths = LogDirectory(self._folder).paths()
         begins = bool(batches) and batches[0][0] == 0 and beside is None and not given
         if begins and not any(path == CHECKPOINT or place_of(path) for path in paths):
             return self._report(None, sum(len(entries) for _, entries in batches))  # it has just begun
@@ -101,7 +101,7 @@ class _Audit:
             return self._report(own)
         others = list(self._others(given, beside, own))
         reader = Reader(self._folder, own.size)
-        comparison = Comparison(reader, own.root)
+        comparison = TreeComparison(reader, own.root)
         self._findings += comparison.run({other.size for _, other in others if other.size <= own.size})
         self._strays(reader, paths)  # these may tell where a log was written anew, which roots do not
         agreed = self._agree(own, others, comparison.roots)
@@ -189,7 +189,7 @@ class _Audit:
     # -- what else lies there --------------------------------------------------------------------------------------
 
     def _read_journal(self) -> list[Batch]:
-        disk = Disk(self._folder)
+        disk = LogDirectory(self._folder)
         for attempt in range(ATTEMPTS):
             written = disk.is_written()
             try:
@@ -260,7 +260,7 @@ class _Audit:
         self._find(f"the checkpoint says {size} records, and those from {first} on are missing", first)
         return True
 
-    def _differs(self, reader: Reader, now: Place, past: Place) -> int | None:
+    def _differs(self, reader: Reader, now: TileAddress, past: TileAddress) -> int | None:
         """The first record in which an older, narrower tile differs from the wider one."""
         try:
             whole, content = reader.find(now)[1], content_of(self._folder / past.path)
@@ -304,7 +304,7 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     if content is None:
         raise LedgerInvalid("there is no checkpoint: is it a log?", path=CHECKPOINT)
     checkpoint = open_checkpoint(content)[1]
-    disk = Disk(folder)
+    disk = LogDirectory(folder)
     files: list[File] = []
     for place in places(checkpoint.size):
         found = await store.read(place.path)
@@ -323,10 +323,10 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     return checkpoint
 
 
-def places(size: int) -> Iterator[Place]:
+def places(size: int) -> Iterator[TileAddress]:
     """All tiles and bundles of a log; those of the edge first, as they are replaced soonest."""
     level = BUNDLE
     while count := size >> HEIGHT * max(level, 0):
         for number in reversed(range(-(-count // WIDTH))):
-            yield Place(level, number, min(WIDTH, count - number * WIDTH))
+            yield TileAddress(level, number, min(WIDTH, count - number * WIDTH))
         level += 1

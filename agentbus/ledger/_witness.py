@@ -17,8 +17,18 @@ from ..agents._decorators import on_start, on_stop, rpc
 from ..agents._supervision import Supervision
 from ..errors import ConfigurationError, LedgerInvalid, Refused
 from ._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
-from ._machine import MAX_EVIDENCE, Accuse, Cosign, Evidence, Held, Offered, Outcome, Refuse, WitnessMachine
-from ._signed_checkpoints import Note, Signature, cosign, open_checkpoint
+from ._machine import (
+    MAX_EVIDENCE,
+    Cosign,
+    CosignedCheckpoint,
+    Evidence,
+    OfferedCheckpoint,
+    Outcome,
+    Refuse,
+    StoreEvidence,
+    WitnessMachine,
+)
+from ._signed_checkpoints import Note, NoteSignature, cosign, open_checkpoint
 from ._signers import NOTE, Key, Signer
 from ._store import Files
 
@@ -67,13 +77,13 @@ class Witness(Agent):
     @on_start
     async def _begin(self, ctx: Context) -> None:
         await self._store.open(ctx.transport, ctx.realm)
-        held: dict[str, Held] = {}
+        held: dict[str, CosignedCheckpoint] = {}
         accused: dict[tuple[str, Outcome], int] = {}
         for origin, key in self._logs.items():
             content = await self._store.read(_path(origin))
             if content is not None:
                 note, checkpoint = open_checkpoint(content, key)
-                held[origin] = Held(checkpoint, bytes(Note(note.text, _by(note, key))))
+                held[origin] = CosignedCheckpoint(checkpoint, bytes(Note(note.text, _by(note, key))))
                 self._cosigned[origin] = content
             for outcome in _EVIDENCE:
                 accused[origin, outcome] = await self._read_evidence(origin, outcome)
@@ -108,7 +118,7 @@ class Witness(Agent):
         if len(request.proof) > MAX_PROOF:
             raise Refused(f"a proof of {len(request.proof)} hashes: {MAX_PROOF} are enough for any log")
         note = Note(note.text, _by(note, key))  # what others have written below it is none of ours
-        offered = Offered(
+        offered = OfferedCheckpoint(
             checkpoint=checkpoint, note=bytes(note), old_size=request.old_size, proof=tuple(request.proof)
         )
         reply = CosignReply()
@@ -118,11 +128,11 @@ class Witness(Agent):
                     reply = await self._sign(note, effect.held)
                 case Refuse():
                     reply = _refusal(effect)
-                case Accuse():
+                case StoreEvidence():
                     await self._accuse(effect, ctx)
         return reply
 
-    async def _sign(self, note: Note, held: Held) -> CosignReply:
+    async def _sign(self, note: Note, held: CosignedCheckpoint) -> CosignReply:
         origin, size = held.checkpoint.origin, held.checkpoint.size
         line = cosign(note, self._signer, int(self._clock()))
         content = bytes(note.plus([line]))
@@ -130,7 +140,7 @@ class Witness(Agent):
         self._cosigned[origin] = content
         return CosignReply(outcome=to_outcome(Outcome.COSIGNED), held_size=size, cosignature=line.line)
 
-    async def _accuse(self, accusation: Accuse, ctx: Context) -> None:
+    async def _accuse(self, accusation: StoreEvidence, ctx: Context) -> None:
         origin, number, evidence = accusation.origin, accusation.number, accusation.evidence
         ctx.log.error("a log contradicts itself", origin=origin, how=evidence.outcome.value)
         self._evidence[origin, evidence.outcome, number] = evidence
@@ -156,7 +166,7 @@ def _refusal(effect: Refuse) -> CosignReply:
     )
 
 
-def _by(note: Note, key: Key) -> tuple[Signature, ...]:
+def _by(note: Note, key: Key) -> tuple[NoteSignature, ...]:
     return tuple(signature for signature in note.signatures if signature.is_by(key))
 
 

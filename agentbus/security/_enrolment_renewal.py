@@ -52,7 +52,7 @@ LOOK_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Showing:
+class NewcomerEvidence:
     """A newcomer's proofs.
 
     Attributes:
@@ -103,7 +103,7 @@ class RenewalConfig:
             raise ConfigurationError("a renewal comes at a part of the validity between 0 and 1, its jitter below it")
 
 
-class Holder(Protocol):
+class CredentialsHolder(Protocol):
     """The owner of the credentials, such as an `Identity`."""
 
     credentials: Credentials
@@ -126,7 +126,7 @@ async def join(
     joiner: Credentials,
     pair: KeyPair,
     wanted: Wanted,
-    showing: Showing | str,
+    showing: NewcomerEvidence | str,
     now_s: float,
     *,
     valid_s: int = 0,
@@ -149,7 +149,7 @@ async def join(
         NoResponders, DeadlineExceeded: no enroller answers.
     """
     if isinstance(showing, str):
-        showing = Showing(join_key=showing)
+        showing = NewcomerEvidence(join_key=showing)
     realm, solution, began_s = joiner.realm.realm, b"", monotonic()
     for _ in range(MAX_PUZZLES):
         at_s = now_s + monotonic() - began_s
@@ -246,7 +246,7 @@ class Renewal:
         clock: seconds since 1970.
     """
 
-    def __init__(self, holder: Holder, config: RenewalConfig, clock: Callable[[], float]) -> None:
+    def __init__(self, holder: CredentialsHolder, config: RenewalConfig, clock: Callable[[], float]) -> None:
         self._holder = holder
         self._config = config
         self._clock = clock

@@ -62,7 +62,7 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
     return enrolment
 
 
-class Attester:
+class NodeAttester:
     """A node's key and enrolment, as they are now.
 
     Args:

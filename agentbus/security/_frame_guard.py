@@ -30,13 +30,13 @@ from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, StorageFa
 from ..limits import FORGED, INVALID, Watcher
 from ..transports._interface import Job, Opened, Repeated, Transport
 from ._codec import decode_enrolment
-from ._enrolment_signatures import SKEW_S, Attester, FormerIssuers, Issuers, verified_enrolment
-from ._graylist_sampling import Isolated
+from ._enrolment_signatures import SKEW_S, FormerIssuers, Issuers, NodeAttester, verified_enrolment
+from ._graylist_sampling import GraylistSampler
 from ._keys import SIGNATURE_BYTES, KeyPair, verified
 from ._model import Enrolment
-from ._replay_claim_store import ClaimedJob, Delivery, Positions, page_of
-from ._replay_claims import Claim
-from ._replay_protection import CAPACITY, Replays
+from ._replay_claim_store import ClaimedJob, ClaimStore, PendingDelivery, page_of
+from ._replay_claims import ClaimVerdict
+from ._replay_protection import CAPACITY, ReplayDetector
 from ._signed_frames import OVERHEAD, Header, packed, parsed, signable
 
 KNOWN = 4096
@@ -87,7 +87,7 @@ class GuardCounters:
         return self.forged + self.strangers + self.stale + self.replayed + durable + self.ignored
 
 
-class _Known:
+class _VerifiedEnrolment:
     """A verified enrolment, and what follows from it."""
 
     __slots__ = ("enrolment", "inbox", "names", "until_us")
@@ -175,8 +175,8 @@ class Guard:
         self._clock = clock
         self._now_us = _microseconds(clock or time.time)
         self._pair, self._enrolment, self._own = self._believed(pair, enrolment, self._issuers)
-        self._known: OrderedDict[bytes, _Known] = OrderedDict()
-        self._isolated = Isolated()
+        self._known: OrderedDict[bytes, _VerifiedEnrolment] = OrderedDict()
+        self._isolated = GraylistSampler()
         self._begun = 0
         self._restart(0)
 
@@ -208,9 +208,9 @@ class Guard:
         return self._own.enrolment
 
     @property
-    def attester(self) -> Attester:
+    def attester(self) -> NodeAttester:
         """Signs statements about content as this node."""
-        return Attester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
+        return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
 
     @property
     def overhead(self) -> int:
@@ -235,7 +235,7 @@ class Guard:
         self._restart(boot_us)
         age_s = (self._durable_us + 2 * self._skew_us) / MICRO + 3600.0
         writer = f"{node}:{boot_us:x}:{self._begun}"
-        self._positions = Positions(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
+        self._positions = ClaimStore(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
 
     def end(self) -> None:
         """Called when the node has ended. A second call does nothing."""
@@ -260,17 +260,17 @@ class Guard:
 
     def _restart(self, boot_us: int) -> None:
         self._begun += 1
-        self._replays = Replays(boot_us, capacity=self._capacity)
+        self._replays = ReplayDetector(boot_us, capacity=self._capacity)
         self._numbers: OrderedDict[tuple[str, int, str], int] = OrderedDict()
         self._floor = 0
-        self._positions: Positions | None = None
+        self._positions: ClaimStore | None = None
 
-    def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, _Known]:
+    def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, _VerifiedEnrolment]:
         """Checks its own enrolment as other nodes would."""
         enrolment = verified_enrolment(signed, issuers, self._realm, _valid_s(signed))
         if enrolment.key != pair.key:
             raise Unauthorized(f"node {enrolment.node!r}: its enrolment is for another key")
-        return pair, signed, _Known(enrolment)
+        return pair, signed, _VerifiedEnrolment(enrolment)
 
     # -- out -------------------------------------------------------------------------------------------------------
 
@@ -390,7 +390,7 @@ class Guard:
             refusal = Unauthorized if late_us > 0 else NotYetTrusted
             raise refusal(f"a frame in the name of {header.source!r} came {apart}: is a clock wrong?")
 
-    def _speaker(self, header: Header) -> _Known:
+    def _speaker(self, header: Header) -> _VerifiedEnrolment:
         """The frame's enrolment. Raises `Unauthorized` if it is not valid, or does not allow the sender's name.
 
         For a durable frame the time of its issue counts, because it may be read long after the enrolment has ended.
@@ -415,7 +415,7 @@ class Guard:
             raise
         return known
 
-    def _verified(self, header: Header, when_us: int) -> _Known:
+    def _verified(self, header: Header, when_us: int) -> _VerifiedEnrolment:
         """The enrolment, believed. Raises `Unauthorized`."""
         issuers: Issuers = self._issuers
         # A durable frame may have been signed when the realm had other issuers.
@@ -431,7 +431,7 @@ class Guard:
                 raise
             raise Unauthorized(f"{error}, nor by one that replaced it") from None
         replaced = enrolment.issuer not in self._issuers
-        return _Known(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
+        return _VerifiedEnrolment(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
 
     # -- durable frames --------------------------------------------------------------------------------------------
 
@@ -443,7 +443,7 @@ class Guard:
         # Functions that are defined here would be more objects for the garbage collector to look at.
         done = partial(positions.complete, consumer, page, stream, number, job.sequence)
         judged = partial(self._judged, consumer, opened.source, job, done, then)
-        positions.judge(consumer, Delivery(page, stream, number, job, opened.issued_us, judged))
+        positions.judge(consumer, PendingDelivery(page, stream, number, job, opened.issued_us, judged))
 
     def _judged(
         self,
@@ -452,22 +452,22 @@ class Guard:
         job: Job,
         done: Callable[[], None],
         then: Callable[[Job, AgentBusError | None], None],
-        verdict: Claim | AgentBusError,
+        verdict: ClaimVerdict | AgentBusError,
     ) -> None:
         """Passes on the verdict on a delivery. `done`: completes its claim."""
-        if verdict is Claim.FIRST or verdict is Claim.AGAIN:
-            self.counters.again += verdict is Claim.AGAIN
+        if verdict is ClaimVerdict.FIRST or verdict is ClaimVerdict.AGAIN:
+            self.counters.again += verdict is ClaimVerdict.AGAIN
             then(ClaimedJob(job, done), None)
         elif isinstance(verdict, AgentBusError):
             then(job, verdict)
-        elif verdict is Claim.FULL:
+        elif verdict is ClaimVerdict.FULL:
             then(job, StorageFailed(f"{consumer}: {verdict.value}"))
         else:
-            if verdict is Claim.FORGOTTEN:
+            if verdict is ClaimVerdict.FORGOTTEN:
                 self.counters.forgotten += 1
             else:
                 self.counters.copies += 1
-            refusal = Repeated if verdict in (Claim.DONE, Claim.COPY) else Unauthorized
+            refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
             then(job, refusal(f"a durable frame of {source!r} on {job.subject!r}: {verdict.value}"))
 
 

@@ -18,7 +18,7 @@ Stream = tuple[bytes, int, str, str]
 """A sender's key, the epoch of its node, its name, and the subject."""
 
 
-class Isolated:
+class GraylistSampler:
     """The graylisted senders of one node."""
 
     __slots__ = ("_last", "_looked")

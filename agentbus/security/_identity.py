@@ -27,7 +27,7 @@ from ._enrolment_renewal import Renewal, RenewalConfig, renewed
 from ._enrolment_signatures import Issuers
 from ._frame_guard import Guard
 from .electorate import Electorate
-from .electorate._voter_set_follower import Following
+from .electorate._voter_set_follower import VoterSetFollower
 from .sealing._group_encryption import unsealed_key
 
 MAKERS = ("enroller", "operator")
@@ -75,7 +75,7 @@ class Identity:
             clock=clock,
         )
         self.electorate = Electorate(self.realm, lambda: self.credentials.realm.keys_of("enroller"))
-        self._following = Following(self.electorate, self.realm, self.node)
+        self._following = VoterSetFollower(self.electorate, self.realm, self.node)
         self._following.take(credentials.epoch_set)
         self.renewals = 0
         self._path = path

@@ -31,7 +31,7 @@ from typing import NamedTuple
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable_streams import SEEN_BYTES, seen_spec
 from ..transports._interface import Job, JobView, StoredMessage, Transport
-from ._replay_claims import Claim
+from ._replay_claims import ClaimVerdict
 from ._replay_pages import NAME_BYTES, PAGES, Page, SharedPage
 
 MAX_BYTES = SEEN_BYTES
@@ -46,7 +46,7 @@ REST_S = 1.0
 """Without a delivery for so long, completions are written by themselves, seconds."""
 
 
-class Delivery(NamedTuple):
+class PendingDelivery(NamedTuple):
     """A delivery that waits for its verdict. `page`, `stream`: where its claims are, see `page_of`; `issued_us`: when
     it was signed, microseconds since 1970; `then`: is called with the verdict, or with why there is none."""
 
@@ -55,10 +55,10 @@ class Delivery(NamedTuple):
     number: int
     job: Job
     issued_us: int
-    then: Callable[[Claim | AgentBusError], None]
+    then: Callable[[ClaimVerdict | AgentBusError], None]
 
 
-class _Kept:
+class _CachedPage:
     """One page in memory: this node's bytes and the others' pages, as they were stored at `revision`; the claims that
     follow from them; and completions that are not written yet."""
 
@@ -72,22 +72,22 @@ class _Kept:
         self.completed: list[tuple[bytes, int, int]] = []
 
 
-class _Line:
+class _ConsumerBacklog:
     """The work that waits at one consumer: deliveries without a verdict, and pages with unwritten completions."""
 
     __slots__ = ("deliveries", "pages", "task", "wake")
 
     def __init__(self) -> None:
-        self.deliveries: list[Delivery] = []
-        self.pages: OrderedDict[str, _Kept] = OrderedDict()
+        self.deliveries: list[PendingDelivery] = []
+        self.pages: OrderedDict[str, _CachedPage] = OrderedDict()
         self.task: asyncio.Task[None] | None = None
         self.wake = asyncio.Event()
 
-    def kept(self, page: str) -> _Kept:
+    def kept(self, page: str) -> _CachedPage:
         """A page in memory. When there are too many, old ones without unwritten completions are dropped."""
         kept = self.pages.get(page)
         if kept is None:
-            kept = self.pages[page] = _Kept()
+            kept = self.pages[page] = _CachedPage()
             if len(self.pages) > CACHED:
                 for name, oldest in list(self.pages.items())[:BATCH]:
                     if oldest is not kept and not oldest.completed:
@@ -100,7 +100,7 @@ class _Line:
         return [page for page, kept in self.pages.items() if kept.completed]
 
 
-class Positions:
+class ClaimStore:
     """The claims of one realm, as one node sees them.
 
     Args:
@@ -133,14 +133,14 @@ class Positions:
         self._writes = 0
         self._ready = asyncio.Lock()
         self._made = False
-        self._lines: dict[str, _Line] = {}
+        self._lines: dict[str, _ConsumerBacklog] = {}
         self._closed = False
 
-    def judge(self, consumer: str, delivery: Delivery) -> None:
-        """Judges a delivery; `Delivery.then` is told, in the order of the deliveries, from the event loop."""
+    def judge(self, consumer: str, delivery: PendingDelivery) -> None:
+        """Judges a delivery; `PendingDelivery.then` is told, in the order of the deliveries, from the event loop."""
         line = self._lines.get(consumer)
         if line is None:
-            line = self._lines[consumer] = _Line()
+            line = self._lines[consumer] = _ConsumerBacklog()
         line.deliveries.append(delivery)
         self._go_on(consumer, line)
 
@@ -158,12 +158,12 @@ class Positions:
             if line.task is not None:
                 line.task.cancel()
 
-    def _go_on(self, consumer: str, line: _Line) -> None:
+    def _go_on(self, consumer: str, line: _ConsumerBacklog) -> None:
         line.wake.set()
         if line.task is None and not self._closed:
             line.task = asyncio.get_running_loop().create_task(self._run(consumer, line), name=f"judge {consumer}")
 
-    async def _run(self, consumer: str, line: _Line) -> None:
+    async def _run(self, consumer: str, line: _ConsumerBacklog) -> None:
         try:
             while line.deliveries or line.unwritten():
                 if line.deliveries:
@@ -179,11 +179,11 @@ class Positions:
         finally:
             line.task = None
 
-    async def _judge(self, consumer: str, line: _Line) -> None:
+    async def _judge(self, consumer: str, line: _ConsumerBacklog) -> None:
         """Judges the deliveries that wait, and calls each one's `then`."""
         batch = line.deliveries[:BATCH]
         del line.deliveries[:BATCH]
-        pages: dict[str, list[Delivery]] = {}
+        pages: dict[str, list[PendingDelivery]] = {}
         for delivery in batch:
             pages.setdefault(delivery.page, []).append(delivery)
         judged = await asyncio.gather(
@@ -195,8 +195,8 @@ class Positions:
             delivery.then(verdict if isinstance(verdict, AgentBusError) else verdict.pop(0))
 
     async def _commit(
-        self, consumer: str, page: str, kept: _Kept, deliveries: list[Delivery]
-    ) -> list[Claim] | AgentBusError:
+        self, consumer: str, page: str, kept: _CachedPage, deliveries: list[PendingDelivery]
+    ) -> list[ClaimVerdict] | AgentBusError:
         """Claims what can be claimed. Returns the verdict on each delivery, or why there is none."""
         try:
             await self._ensure()
@@ -209,7 +209,7 @@ class Positions:
         except AgentBusError as failure:
             return failure
 
-    async def _attempt(self, name: str, kept: _Kept, deliveries: list[Delivery]) -> list[Claim]:
+    async def _attempt(self, name: str, kept: _CachedPage, deliveries: list[PendingDelivery]) -> list[ClaimVerdict]:
         claims, kept.claims = kept.claims, None  # until a write is acknowledged, nobody knows what is kept
         if claims is None:
             await self._read(name, kept)
@@ -234,7 +234,7 @@ class Positions:
         kept.claims = claims
         return found
 
-    async def _read(self, name: str, kept: _Kept) -> None:
+    async def _read(self, name: str, kept: _CachedPage) -> None:
         """Reads what all nodes have written of a page. If something is in memory, only the next write is read. If there
         are more, the claim conflicts again, and the one after that is read."""
         pattern = f"{self._prefix}.*.{name}"
@@ -251,7 +251,7 @@ class Positions:
                 break
             self._take(message, kept)
 
-    def _take(self, message: StoredMessage, kept: _Kept) -> None:
+    def _take(self, message: StoredMessage, kept: _CachedPage) -> None:
         node = message.subject.removeprefix(f"{self._prefix}.").partition(".")[0]
         try:
             page = Page.from_bytes(message.body)

@@ -13,7 +13,7 @@ known::
 What is kept: the window of `replay`, and the places of the numbers that are claimed and not completed. A number that
 has come and has no place is completed.
 
-`Shared` joins the claims of all nodes of a consumer. Two rules hold: a number counts as taken if any node says so; and
+`SharedClaims` joins the claims of all nodes of a consumer. Two rules hold: a number counts as taken if any node says so; and
 a node handles an event only when its own record claims the event from that place, and was stored after all that it had
 read of the others. So a node that lies, or takes back what it said, can withhold an event, as it can by consuming it.
 It can't let one be handled from two places.
@@ -27,17 +27,17 @@ from itertools import chain
 from struct import Struct, error, pack
 
 from ..errors import StorageFailed
-from ._replay_protection import WINDOW, Window
+from ._replay_protection import WINDOW, ReplayWindow
 
 MAX_OPEN = 16384
 """Claims of one stream that may be open, that is, not completed."""
 _HEAD = Struct(">BQHI")
 _PAIR = Struct(">QQ")
 _VERSION = 1
-_NOTHING = Window(0)
+_NOTHING = ReplayWindow(0)
 
 
-class Claim(Enum):
+class ClaimVerdict(Enum):
     """The verdict on a delivery."""
 
     FIRST = "it has come for the first time"
@@ -59,27 +59,27 @@ class Claims:
     __slots__ = ("_window", "open")
 
     def __init__(self) -> None:
-        self._window: Window | None = None
+        self._window: ReplayWindow | None = None
         self.open: dict[int, int] = {}
 
-    def look(self, number: int, place: int) -> Claim:
+    def look(self, number: int, place: int) -> ClaimVerdict:
         """The verdict on a delivery of that number from that place in the log; changes nothing."""
         claimed = self.open.get(number)
         if claimed is not None:
-            return Claim.AGAIN if claimed == place else Claim.COPY
+            return ClaimVerdict.AGAIN if claimed == place else ClaimVerdict.COPY
         window = self._window
         if window is not None and number <= window.highest:
             back = window.highest - number
             if back >= WINDOW:
-                return Claim.OLD
+                return ClaimVerdict.OLD
             if not window.missing >> back & 1:
-                return Claim.DONE
-        return Claim.FULL if len(self.open) >= MAX_OPEN else Claim.FIRST
+                return ClaimVerdict.DONE
+        return ClaimVerdict.FULL if len(self.open) >= MAX_OPEN else ClaimVerdict.FIRST
 
-    def claim(self, number: int, place: int) -> Claim:
+    def claim(self, number: int, place: int) -> ClaimVerdict:
         """The verdict on a delivery. The first one of its number claims the place."""
         found = self.look(number, place)
-        if found is Claim.FIRST:
+        if found is ClaimVerdict.FIRST:
             self.take(number, place)
         return found
 
@@ -101,7 +101,7 @@ class Claims:
 
     def _came(self, number: int) -> None:
         if self._window is None:
-            self._window = Window(number)
+            self._window = ReplayWindow(number)
         else:
             self._window.take(number)
 
@@ -124,7 +124,7 @@ class Claims:
         try:
             version, highest, size, count = _HEAD.unpack_from(kept)
             rest = kept[_HEAD.size + size :]
-            window = Window(highest)
+            window = ReplayWindow(highest)
             window.missing = int.from_bytes(kept[_HEAD.size : _HEAD.size + size], "big")
             claims.open = dict(_PAIR.iter_unpack(rest))
         except error as wrong:
@@ -138,7 +138,7 @@ class Claims:
         return claims
 
 
-class Shared:
+class SharedClaims:
     """All nodes' claims of one stream, at one consumer.
 
     This node takes over the open claims of the others. So it does not take for old what another has not completed.
@@ -165,11 +165,11 @@ class Shared:
         for other in self._others:
             for number in other.open.keys() - own.open.keys():
                 place = other.open[number]
-                if len(own.open) < MAX_OPEN and self.look(number, place) is Claim.AGAIN:
+                if len(own.open) < MAX_OPEN and self.look(number, place) is ClaimVerdict.AGAIN:
                     own.open[number] = place
                     self.changed = True
 
-    def look(self, number: int, place: int) -> Claim:
+    def look(self, number: int, place: int) -> ClaimVerdict:
         """The verdict on a delivery, by what any node says; changes nothing."""
         found = self.own.look(number, place)
         if self._others:
@@ -177,10 +177,10 @@ class Shared:
             found = next((verdict for verdict in _TAKEN if verdict in said), found)
         return found
 
-    def claim(self, number: int, place: int) -> Claim:
+    def claim(self, number: int, place: int) -> ClaimVerdict:
         """The verdict on a delivery. The first one of its number at any node claims the place."""
         found = self.look(number, place)
-        if found is Claim.FIRST:
+        if found is ClaimVerdict.FIRST:
             self.take(number, place)
         return found
 
@@ -190,6 +190,6 @@ class Shared:
         self.changed = True
 
 
-_OVER = (Claim.DONE, Claim.OLD)
-_TAKEN = (*_OVER, Claim.COPY, Claim.AGAIN)
+_OVER = (ClaimVerdict.DONE, ClaimVerdict.OLD)
+_TAKEN = (*_OVER, ClaimVerdict.COPY, ClaimVerdict.AGAIN)
 """If nodes differ, the first of these that any of them says is the verdict."""

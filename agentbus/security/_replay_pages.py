@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from struct import Struct, error
 
 from ..errors import StorageFailed
-from ._replay_claims import Claim, Claims, Shared
+from ._replay_claims import Claims, ClaimVerdict, SharedClaims
 
 PAGES = 128
 """Pages of a key at one consumer. A power of two, at most 256."""
@@ -34,10 +34,10 @@ NAME_BYTES = 16
 _HEAD = Struct(">BQH")
 _STREAM = Struct(">16sQQI")
 _VERSION = 1
-_HANDLED = (Claim.FIRST, Claim.AGAIN)
+_HANDLED = (ClaimVerdict.FIRST, ClaimVerdict.AGAIN)
 
 
-class _Stream:
+class _StreamClaims:
     """One stream of a page: its claims, the floor with which it was opened, and the newest time of issue claimed."""
 
     __slots__ = ("claims", "floor_us", "newest_us")
@@ -63,7 +63,7 @@ class Page:
 
     def __init__(self) -> None:
         self.floor_us = 0
-        self._streams: OrderedDict[bytes, _Stream] = OrderedDict()
+        self._streams: OrderedDict[bytes, _StreamClaims] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._streams)
@@ -82,7 +82,7 @@ class Page:
         """The claims of a stream. It is opened if it is not known."""
         found = self._streams.get(stream)
         if found is None:
-            found = self._streams[stream] = _Stream(Claims(), self.floor_us)
+            found = self._streams[stream] = _StreamClaims(Claims(), self.floor_us)
         return found.claims
 
     def used(self, stream: bytes, issued_us: int) -> bool:
@@ -132,7 +132,7 @@ class Page:
             for _ in range(count if version == _VERSION else 0):
                 name, floor_us, newest_us, size = _STREAM.unpack_from(kept, at)
                 at += _STREAM.size
-                page._streams[name] = _Stream(Claims.from_bytes(kept[at : at + size]), floor_us, newest_us)
+                page._streams[name] = _StreamClaims(Claims.from_bytes(kept[at : at + size]), floor_us, newest_us)
                 at += size
         except error as wrong:
             raise StorageFailed(f"the stored claims of a durable stream can't be read: {wrong}") from None
@@ -142,7 +142,7 @@ class Page:
 
 
 class SharedPage:
-    """All nodes' claims of some streams of a key, at one consumer. See `Shared`.
+    """All nodes' claims of some streams of a key, at one consumer. See `SharedClaims`.
 
     Args:
         own: this node's page, as it is stored.
@@ -157,7 +157,7 @@ class SharedPage:
     def __init__(self, own: Page, others: Iterable[Page] = ()) -> None:
         self.own = own
         self._others = tuple(others)
-        self._streams: dict[bytes, Shared] = {}
+        self._streams: dict[bytes, SharedClaims] = {}
         self._used = False
 
     @property
@@ -165,18 +165,18 @@ class SharedPage:
         """Whether the page holds more than what is stored. Then it must be stored before an event is handled."""
         return self._used or any(shared.changed for shared in self._streams.values())
 
-    def claim(self, stream: bytes, number: int, place: int, issued_us: int) -> Claim:
+    def claim(self, stream: bytes, number: int, place: int, issued_us: int) -> ClaimVerdict:
         """The verdict on a delivery. The first one of its number at any node claims the place."""
         forgotten = self.own.forgets(stream, issued_us)
         for other in self._others:
             forgotten = forgotten or other.forgets(stream, issued_us)
         if forgotten and all(page.claims(stream) is None for page in (self.own, *self._others)):
-            return Claim.FORGOTTEN  # what is refused takes no room
+            return ClaimVerdict.FORGOTTEN  # what is refused takes no room
         shared = self._shared(stream)
         found = shared.look(number, place)
-        if found is Claim.FIRST:
+        if found is ClaimVerdict.FIRST:
             if forgotten:
-                return Claim.FORGOTTEN
+                return ClaimVerdict.FORGOTTEN
             shared.take(number, place)
         if found in _HANDLED:
             self._used |= self.own.used(stream, issued_us)
@@ -189,9 +189,9 @@ class SharedPage:
         for shared in self._streams.values():
             shared.changed = False
 
-    def _shared(self, stream: bytes) -> Shared:
+    def _shared(self, stream: bytes) -> SharedClaims:
         shared = self._streams.get(stream)
         if shared is None:
             others = [claims for page in self._others if (claims := page.claims(stream)) is not None]
-            shared = self._streams[stream] = Shared(self.own.opened(stream), others)
+            shared = self._streams[stream] = SharedClaims(self.own.opened(stream), others)
         return shared

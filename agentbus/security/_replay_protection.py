@@ -66,7 +66,7 @@ StreamKey = tuple[str, int, str, str]
 """Subscription, epoch, sender, subject."""
 
 
-class Heard(NamedTuple):
+class ReplayVerdict(NamedTuple):
     """A judgement.
 
     Attributes:
@@ -80,7 +80,7 @@ class Heard(NamedTuple):
     late: bool = False
 
 
-class Window:
+class ReplayWindow:
     """Which numbers of one stream have come: step 2 above.
 
     Attributes:
@@ -98,7 +98,7 @@ class Window:
         self.missing = ((1 << min(number, window)) - 1) & ~1
         self.newest_us = issued_us
 
-    def take(self, number: int, window: int = WINDOW) -> Heard:
+    def take(self, number: int, window: int = WINDOW) -> ReplayVerdict:
         """A number of the stream has come."""
         ahead = number - self.highest
         if ahead == 1 and not self.missing:  # nearly always
@@ -110,32 +110,32 @@ class Window:
             else:
                 self.missing = (self.missing << ahead | (1 << ahead) - 2) & (1 << window) - 1
             self.highest = number
-            return Heard("", ahead - 1) if ahead > 1 else _NEXT
+            return ReplayVerdict("", ahead - 1) if ahead > 1 else _NEXT
         if -ahead >= window:
-            return Heard("it was overtaken by more frames than are remembered, or has come before")
+            return ReplayVerdict("it was overtaken by more frames than are remembered, or has come before")
         bit = 1 << -ahead
         if not self.missing & bit:
-            return Heard("it has come before")
+            return ReplayVerdict("it has come before")
         self.missing &= ~bit
         return _LATE
 
 
-_NEXT = Heard()
-_LATE = Heard("", 0, True)
-_FORGOTTEN = Heard("its stream was forgotten after it was issued: it may have come before")
+_NEXT = ReplayVerdict()
+_LATE = ReplayVerdict("", 0, True)
+_FORGOTTEN = ReplayVerdict("its stream was forgotten after it was issued: it may have come before")
 
 
-class _Speaker:
+class _SignerStreams:
     """One key: its streams, the least recently used first, and its floor (step 4)."""
 
     __slots__ = ("floor_us", "streams")
 
     def __init__(self, floor_us: int) -> None:
         self.floor_us = floor_us
-        self.streams: OrderedDict[StreamKey, Window] = OrderedDict()
+        self.streams: OrderedDict[StreamKey, ReplayWindow] = OrderedDict()
 
 
-class Replays:
+class ReplayDetector:
     """The live frames that one node has accepted since its start.
 
     Args:
@@ -150,12 +150,14 @@ class Replays:
         self._window = window
         self._floor_us = -1
         self._count = 0
-        self._speakers: OrderedDict[bytes, _Speaker] = OrderedDict()  # those that spoke last are last
+        self._speakers: OrderedDict[bytes, _SignerStreams] = OrderedDict()  # those that spoke last are last
 
     def __len__(self) -> int:
         return self._count
 
-    def judge(self, key: bytes, stream: StreamKey, number: int, issued_us: int, *, begins: bool = False) -> Heard:
+    def judge(
+        self, key: bytes, stream: StreamKey, number: int, issued_us: int, *, begins: bool = False
+    ) -> ReplayVerdict:
         """Whether a frame that `key` has signed is new. If it is, its number counts as come from now on.
 
         Args:
@@ -166,7 +168,7 @@ class Replays:
             begins: the sender had forgotten the stream, and counts on from a higher number: nothing was skipped.
         """
         if issued_us < self._boot_us:
-            return Heard("it was issued before this node's boot")
+            return ReplayVerdict("it was issued before this node's boot")
         speaker = self._speakers.get(key)
         known = speaker.streams.get(stream) if speaker else None
         if speaker is None or known is None:
@@ -181,20 +183,22 @@ class Replays:
         self._speakers.move_to_end(key)
         return _NEXT if begins and not heard.late else heard
 
-    def _first(self, key: bytes, speaker: _Speaker | None, stream: StreamKey, number: int, issued_us: int) -> Heard:
+    def _first(
+        self, key: bytes, speaker: _SignerStreams | None, stream: StreamKey, number: int, issued_us: int
+    ) -> ReplayVerdict:
         """Opens a stream that is not known, if the frame was issued above the floor."""
         if issued_us <= (speaker.floor_us if speaker else self._floor_us):
             return _FORGOTTEN
         if self._count >= self._capacity:
             self._forget_one(speaker)
         if speaker is None:
-            speaker = self._speakers[key] = _Speaker(self._floor_us)
-        speaker.streams[stream] = Window(number, issued_us, floor_us=speaker.floor_us, window=self._window)
+            speaker = self._speakers[key] = _SignerStreams(self._floor_us)
+        speaker.streams[stream] = ReplayWindow(number, issued_us, floor_us=speaker.floor_us, window=self._window)
         self._speakers.move_to_end(key)
         self._count += 1
         return _NEXT
 
-    def _forget_one(self, newcomer: _Speaker | None) -> None:
+    def _forget_one(self, newcomer: _SignerStreams | None) -> None:
         """Forgets a stream of the key that opens one; for a new key, one of the key that was silent the longest."""
         key, silent = next(iter(self._speakers.items()))
         speaker = newcomer or silent

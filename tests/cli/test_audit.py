@@ -12,7 +12,7 @@ import pytest
 from agentbus.cli._main import main
 from agentbus.ledger import Ed25519, Key, Kind, Note, Record
 from agentbus.ledger._codec import write_record
-from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._disk_files import LogDirectory
 from agentbus.ledger._merkle import leaf_hash, verify_inclusion
 from agentbus.ledger._signed_checkpoints import cosign, open_checkpoint
 from tests.cli.commands import agentbus, line, running
@@ -82,7 +82,7 @@ def test_what_no_witness_has_confirmed_is_said(folder: Path, capsys: pytest.Capt
 def test_a_log_that_ended_in_its_first_second_has_no_checkpoint_yet(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    disk = Disk(tmp_path / "log")
+    disk = LogDirectory(tmp_path / "log")
     disk.open()
     disk.append(0, [write_record(Record(at_us=1, kind=Kind.DONE, agent="till"))] * 40)
     disk.close()

@@ -17,7 +17,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.security import Credentials, KeyPair
 from agentbus.security.admission import Admitted, Application, Quorum
 from agentbus.security.enroller._one_time_tokens import read_application, read_voucher
-from agentbus.security.realm._admission_config import Demands, read_demands
+from agentbus.security.realm._admission_config import AdmissionConfig, read_demands
 from agentbus.security.realm._certificates import hosts_of
 from agentbus.security.realm._folder import RealmFolder
 from agentbus.security.realm._registry_file import read_books
@@ -280,7 +280,7 @@ def test_what_an_enroller_demands_is_a_setting(tmp_path: Path, capsys: pytest.Ca
     words = ["--admit", "quorum:2", "--admit", "puzzle:8", "--quota", "5/86400:no-vote", "--probation", "60"]
     assert main(["realm", "init", str(folder), *words]) == 0
     demands = read_demands(folder / "enroller")
-    assert demands == Demands(admit=("quorum:2", "puzzle:8"), quota="5/86400:no-vote", probation_s=60.0)
+    assert demands == AdmissionConfig(admit=("quorum:2", "puzzle:8"), quota="5/86400:no-vote", probation_s=60.0)
     assert demands.demanded_quota() == (5, 86400.0, "no vote")
     path = folder / "enroller" / "admission.json"
     for broken in ("", "{}", '{"admit": ["x"], "quota": "", "probation_s": 0}', '{"admit": 1, "quota": "", "x": 0}'):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import Unauthorized
-from agentbus.security.realm._admission_config import Demands, read_demands
+from agentbus.security.realm._admission_config import AdmissionConfig, read_demands
 from agentbus.security.realm._folder import RealmFolder
 from agentbus.transports.nats._transport import NatsTransport
 from tests.cli.commands import agentbus, end, line, running
@@ -77,7 +77,7 @@ async def test_the_realm_has_what_the_words_say_and_keeps_it(tmp_path: Path) -> 
         assert (tuple(layout.jobs), tuple(layout.escrows)) == (("forecast",), ("bank",))
         buckets = {name: tuple(keys) for name, keys in layout.buckets.items()}
         assert buckets == {"checkpoints": ("{agent}.>",), "leases": ("{agent}",), "shared": (">",)}
-        assert read_demands(folder / "enroller") == Demands(
+        assert read_demands(folder / "enroller") == AdmissionConfig(
             admit=("join-key", "puzzle:4"), quota="5/60:no-vote", probation_s=7
         )
 

@@ -7,7 +7,7 @@ import pytest
 from agentbus.conversations import Ask, Part
 from agentbus.errors import ModelFailed
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
-from agentbus.ledger._record_queue import Intake
+from agentbus.ledger._record_queue import RecordQueue
 from agentbus.messaging._frames import NO_CAUSE, Cause, Frame
 from agentbus.messaging._serialization import FAILURE_TYPE, LastPart, to_failure
 from agentbus.wire.v1.tools_pb2 import ToolResult
@@ -18,11 +18,11 @@ INBOX = "default.in.desk.ff"
 END = LastPart(parts=9).SerializeToString()
 
 
-def intake(rules: Rules | None = None, whole: int = 1000) -> Intake:
-    return Intake(rules or Rules(), room=100, whole=whole, clock=lambda: 7.0)
+def intake(rules: Rules | None = None, whole: int = 1000) -> RecordQueue:
+    return RecordQueue(rules or Rules(), room=100, whole=whole, clock=lambda: 7.0)
 
 
-def told(queue: Intake) -> list[Record]:
+def told(queue: RecordQueue) -> list[Record]:
     return [read_record(entry) for entry, _ in queue.take(100)]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.ledger import Checkpoint, Ed25519, Key, Log, Reader, verify
-from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._disk_files import LogDirectory
 from agentbus.ledger._merkle import leaf_hash, verify_consistency, verify_inclusion
 from agentbus.ledger._signed_checkpoints import cosign, sign
 from agentbus.ledger._tiles import decode_bundle, encode_bundle
@@ -339,7 +339,7 @@ def test_a_tile_of_the_past_names_the_first_record_that_was_written_anew(tmp_pat
     records = entries(900)
     records[300:] = [b"forged"] * 600
     write(other, records)
-    (past,) = [path for path in Disk(before).paths() if path.startswith("tile/entries/001")]
+    (past,) = [path for path in LogDirectory(before).paths() if path.startswith("tile/entries/001")]
     (other / past).parent.mkdir(parents=True, exist_ok=True)
     (other / past).write_bytes((before / past).read_bytes())
     assert verify(other, KEYS, [held]).first_broken == 300

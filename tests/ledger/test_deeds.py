@@ -17,7 +17,7 @@ from agentbus.faults import FAILED, Fault
 from agentbus.healing import Healer
 from agentbus.healing._codec import HealingAction
 from agentbus.ledger import InBucket, Kind, Ledger, verify
-from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._disk_files import LogDirectory
 from agentbus.ledger._store import CHECKPOINT
 from agentbus.ledger._verification import places
 from agentbus.market import EscrowClient, EscrowLedger
@@ -49,7 +49,7 @@ async def copied(log: Ledger, node: Node, folder: Path, name: str = "log") -> No
     assert log.log.checkpoint is not None
     store = InBucket(name)
     await store.open(node.transport, "default")
-    disk, paths = Disk(folder, sync=False), [place.path for place in places(log.log.checkpoint.size)]
+    disk, paths = LogDirectory(folder, sync=False), [place.path for place in places(log.log.checkpoint.size)]
     for path in [*paths, CHECKPOINT]:
         content = await store.read(path)
         assert content is not None

@@ -15,7 +15,7 @@ from agentbus.cli._main import main
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Checkpoint, Folder, Kind, Log, Record, verify
 from agentbus.ledger._codec import write_record
-from agentbus.ledger._disk_files import MOUNTS, Disk, syncing_all
+from agentbus.ledger._disk_files import MOUNTS, LogDirectory, syncing_all
 from agentbus.ledger._signed_checkpoints import sign
 from agentbus.ledger._tiles import encode_bundle
 from tests.ledger.logs import LOG, LOG_KEY, entries, write
@@ -142,7 +142,7 @@ def test_an_altered_batch_is_told_from_a_torn_one_behind_much_else(tmp_path: Pat
     (tmp_path / "journal").mkdir()
     (tmp_path / "journal" / f"{0:020}").write_bytes(b"\x00" + whole[1:] + whole)
     with pytest.raises(LedgerInvalid, match="altered at record 0"):
-        Disk(tmp_path).journal()
+        LogDirectory(tmp_path).journal()
 
 
 def test_keys_that_are_no_text_are_refused(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:

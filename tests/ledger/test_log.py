@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from agentbus import Node
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Ed25519, Folder, InBucket, Log, Reader, verify
-from agentbus.ledger._disk_files import Disk
+from agentbus.ledger._disk_files import LogDirectory
 from agentbus.ledger._merkle import leaf_hash, root_of, verify_consistency, verify_inclusion
-from agentbus.ledger._store import Store
+from agentbus.ledger._store import LogStore
 from agentbus.testing import Simulation
 from tests.ledger.logs import LOG, LOG_KEY, entries, write, written
 
@@ -331,7 +331,7 @@ async def test_what_waits_for_a_checkpoint_is_bounded(tmp_path: Path, monkeypatc
 # -- checkpoints and proofs, over any store ----------------------------------------------------------------------------
 
 
-async def grown(store: Store) -> None:
+async def grown(store: LogStore) -> None:
     """A log that grows while its checkpoints are written, and its proofs."""
     log = Log(store, LOG)
     await log.open()
@@ -437,14 +437,14 @@ def test_reading_the_journal_alone_changes_nothing(tmp_path: Path) -> None:
     (journal,) = (folder / "journal").iterdir()
     torn = journal.read_bytes() + b"\x07\0\0\0"
     journal.write_bytes(torn)
-    disk = Disk(folder)
+    disk = LogDirectory(folder)
     assert disk.journal(mend=False) == [(0, entries(5))]
     assert disk.torn == 4
     assert journal.read_bytes() == torn
 
 
 def test_what_lies_in_a_folder_is_for_its_owner_alone(tmp_path: Path) -> None:
-    disk = Disk(tmp_path / "log")
+    disk = LogDirectory(tmp_path / "log")
     disk.open()
     disk.append(0, [b"payload"])
     disk.write([("tile/0/000", b"payload")])

@@ -8,7 +8,16 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from agentbus.ledger._machine import MAX_EVIDENCE, Accuse, Cosign, Effect, Offered, Outcome, Refuse, WitnessMachine
+from agentbus.ledger._machine import (
+    MAX_EVIDENCE,
+    Cosign,
+    Effect,
+    OfferedCheckpoint,
+    Outcome,
+    Refuse,
+    StoreEvidence,
+    WitnessMachine,
+)
 from agentbus.ledger._merkle import consistency_ranges, leaf_hash, range_hash, root_of
 from agentbus.ledger._signed_checkpoints import Checkpoint
 
@@ -20,14 +29,14 @@ def leaves(size: int, story: str = "true", from_: int = 0) -> list[bytes]:
     return [leaf_hash(f"{number} {story if number >= from_ else 'true'}".encode()) for number in range(size)]
 
 
-def offer(hashes: list[bytes], old: int) -> Offered:
+def offer(hashes: list[bytes], old: int) -> OfferedCheckpoint:
     size = len(hashes)
     checkpoint = Checkpoint(ORIGIN, size, root_of(hashes))
     proof = [
         range_hash(begin, end, lambda level, index: root_of(hashes[index << level : (index + 1) << level]))
         for begin, end in consistency_ranges(old, size)
     ]
-    return Offered(checkpoint=checkpoint, note=checkpoint.text.encode(), old_size=old, proof=tuple(proof))
+    return OfferedCheckpoint(checkpoint=checkpoint, note=checkpoint.text.encode(), old_size=old, proof=tuple(proof))
 
 
 def outcome(effects: list[Effect]) -> Outcome:
@@ -69,7 +78,7 @@ def test_rollback_fork_and_rewriting_are_refused_and_both_sides_are_kept() -> No
         effects = machine.handle(offered, 0.0)
         assert outcome(effects) is expected
         accusation = effects[0]
-        assert isinstance(accusation, Accuse)
+        assert isinstance(accusation, StoreEvidence)
         assert (accusation.evidence.held, accusation.evidence.offered) == (first.note, offered.note)
     assert outcome(machine.handle(offer(leaves(9), 7), 0.0)) is Outcome.COSIGNED
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from agentbus.errors import ConfigurationError, LedgerInvalid
 from agentbus.ledger import COSIGNATURE, Checkpoint, Ed25519, Key, Note, Signing, is_fork, open_checkpoint
-from agentbus.ledger._signed_checkpoints import Signature, cosign, sign
+from agentbus.ledger._signed_checkpoints import NoteSignature, cosign, sign
 from agentbus.security._keys import KeyPair
 from tests.ledger.logs import LOG, LOG_KEY, ONE, ONE_KEY, TWO_KEY
 
@@ -54,7 +54,7 @@ def test_a_cosignature_says_when_and_is_of_its_type() -> None:
     assert len(both.signatures) == 2
     assert (both.signed_by(LOG_KEY), both.signed_by(ONE_KEY), both.signed_by(TWO_KEY)) == (True, True, False)
     assert not both.signed_by(Key.of(ONE)), "a cosignature is no signature of a note"
-    later = Signature(line.name, line.key_id, (1679315148).to_bytes(8, "big") + line.content[8:])
+    later = NoteSignature(line.name, line.key_id, (1679315148).to_bytes(8, "big") + line.content[8:])
     with pytest.raises(LedgerInvalid, match=r"one\.example"):
         note.plus([later]).signed_by(ONE_KEY)
 

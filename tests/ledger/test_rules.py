@@ -12,15 +12,15 @@ from agentbus.bidding._decision_history import Decisions
 from agentbus.errors import Busy, ConfigurationError, LedgerInvalid, SubjectError
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
 from agentbus.ledger._codec import ROOM, write_record
-from agentbus.ledger._record_queue import LOSSES, Intake
+from agentbus.ledger._record_queue import LOSSES, RecordQueue
 from agentbus.ledger._recording_rules import DECISION
 from agentbus.messaging._serialization import Frame
 
 SECRET = b"MARKER-of-a-password-MARKER"
 
 
-def intake(rules: Rules | None = None, room: int = 10) -> Intake:
-    return Intake(rules or Rules(), room=room, whole=1000, clock=lambda: 7.0)
+def intake(rules: Rules | None = None, room: int = 10) -> RecordQueue:
+    return RecordQueue(rules or Rules(), room=room, whole=1000, clock=lambda: 7.0)
 
 
 def logged(rules: Rules, record: Record, payload: bytes = b"") -> Record | None:

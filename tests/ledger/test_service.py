@@ -34,7 +34,7 @@ from agentbus.ledger import (
 )
 from agentbus.ledger._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, to_outcome
 from agentbus.ledger._signed_checkpoints import Checkpoint, cosign, open_checkpoint, sign
-from agentbus.ledger._store import Store
+from agentbus.ledger._store import LogStore
 from agentbus.ledger._tiles import decode_bundle
 from agentbus.runtime import _agent_runner as cell
 from agentbus.testing import Simulation
@@ -84,7 +84,7 @@ def ledger(sim: Simulation, bucket: str = "log", **options: Any) -> Ledger:
     return Ledger(InBucket(bucket), LOG, **given)
 
 
-async def records(store: Store, size: int) -> list[Record]:
+async def records(store: LogStore, size: int) -> list[Record]:
     """What is in a log's tiles."""
     found: list[Record] = []
     for number in range(-(-size // 256)):

@@ -8,28 +8,38 @@ from hypothesis import strategies as st
 
 from agentbus.errors import LedgerInvalid
 from agentbus.ledger._merkle import leaf_hash, root_of
-from agentbus.ledger._tiles import BUNDLE, Place, Tail, decode_bundle, edge, encode_bundle, hashes_in, place_of, tile_of
+from agentbus.ledger._tiles import (
+    BUNDLE,
+    Tail,
+    TileAddress,
+    decode_bundle,
+    edge,
+    encode_bundle,
+    hashes_in,
+    place_of,
+    tile_of,
+)
 from tests.ledger.logs import entries
 
 
 def test_paths_are_those_of_the_specification() -> None:
-    assert Place(0, 1234067).path == "tile/0/x001/x234/067"
-    assert Place(3, 7, 17).path == "tile/3/007.p/17"
-    assert Place(BUNDLE, 1000, 1).path == "tile/entries/x001/000.p/1"
+    assert TileAddress(0, 1234067).path == "tile/0/x001/x234/067"
+    assert TileAddress(3, 7, 17).path == "tile/3/007.p/17"
+    assert TileAddress(BUNDLE, 1000, 1).path == "tile/entries/x001/000.p/1"
 
 
 def test_the_edge_is_that_of_the_specification() -> None:
     """A tree of 70,000: one partial tile of 112 at level 0, of 17 at level 1, of 1 at level 2."""
     tiles = [place for place in edge(70_000) if place.level != BUNDLE]
-    assert tiles == [Place(0, 273, 112), Place(1, 1, 17), Place(2, 0, 1)]
-    assert [place for place in edge(256) if place.level != BUNDLE] == [Place(1, 0, 1)]
+    assert tiles == [TileAddress(0, 273, 112), TileAddress(1, 1, 17), TileAddress(2, 0, 1)]
+    assert [place for place in edge(256) if place.level != BUNDLE] == [TileAddress(1, 0, 1)]
     assert edge(0) == []
 
 
 @settings(deadline=None)
 @given(st.integers(-1, 6), st.integers(0, 10**9), st.integers(1, 256))
 def test_a_path_says_its_place(level: int, number: int, width: int) -> None:
-    place = Place(level, number, width)
+    place = TileAddress(level, number, width)
     assert place_of(place.path) == place
 
 
@@ -78,7 +88,7 @@ def test_the_tail_has_the_root_and_the_files_of_its_tree(size: int) -> None:
 
 def _file(files: dict[str, bytes], level: int, number: int, size: int) -> bytes:
     width = min(256, (size >> 8 * level) - 256 * number)
-    return files[Place(level, number, width).path]
+    return files[TileAddress(level, number, width).path]
 
 
 @settings(deadline=None)

@@ -10,7 +10,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
 from agentbus.limits import Rate
-from agentbus.security._graylist_sampling import EVERY_US, FORGERIES, Isolated
+from agentbus.security._graylist_sampling import EVERY_US, FORGERIES, GraylistSampler
 from agentbus.security.scores import Level, Parameter, ScoreConfig, Scorekeeper
 from tests.virtual_loop import run_virtually
 
@@ -65,7 +65,7 @@ def test_it_is_heard_again_when_it_has_stopped_and_not_before() -> None:
 
 
 def test_what_a_sender_has_signed_tells_how_much_it_sends() -> None:
-    isolated, stream = Isolated(), (KEY, 1, "b", "city.ev.x")
+    isolated, stream = GraylistSampler(), (KEY, 1, "b", "city.ev.x")
     assert isolated.since(stream, 100, 5_000_000) == (0, 0.0)
     assert isolated.since(stream, 300, 6_000_000) == (200, 1.0)
     assert isolated.since(stream, 300, 6_000_000) == (0, 0.0), "a copy"
@@ -74,7 +74,7 @@ def test_what_a_sender_has_signed_tells_how_much_it_sends() -> None:
 
 
 def test_one_frame_in_a_while_is_looked_at() -> None:
-    isolated = Isolated()
+    isolated = GraylistSampler()
     looked = [now_us for now_us in range(10**9, 10**9 + 10 * EVERY_US, 1000) if isolated.due(KEY, now_us)]
     assert len(looked) == 10
     assert {later - now - EVERY_US for now, later in pairwise(looked)} == {0, 1000, 2000, 3000, 4000}
@@ -82,7 +82,7 @@ def test_one_frame_in_a_while_is_looked_at() -> None:
 
 
 def test_forged_frames_do_not_hide_what_a_sender_has_signed() -> None:
-    isolated, now_us, looked = Isolated(), 10**9, 0
+    isolated, now_us, looked = GraylistSampler(), 10**9, 0
     for _ in range(20):
         if isolated.due(KEY, now_us):
             looked += 1

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from agentbus.errors import StorageFailed
 from agentbus.security import _replay_pages as module
-from agentbus.security._replay_claims import Claim
+from agentbus.security._replay_claims import ClaimVerdict
 from agentbus.security._replay_pages import MAX_STREAMS, PAGE_BYTES, Page, SharedPage
 
-HANDLED = (Claim.FIRST, Claim.AGAIN)
+HANDLED = (ClaimVerdict.FIRST, ClaimVerdict.AGAIN)
 
 
 def name_of(number: int) -> bytes:
@@ -24,7 +24,7 @@ def name_of(number: int) -> bytes:
 def test_a_page_is_bounded_and_refuses_copies_of_what_it_forgot() -> None:
     page = SharedPage(Page())
     for stream in range(1, 1001):
-        assert page.claim(name_of(stream), 1, stream, issued_us=stream) is Claim.FIRST
+        assert page.claim(name_of(stream), 1, stream, issued_us=stream) is ClaimVerdict.FIRST
         page.own.complete(name_of(stream), 1, stream)
         assert len(page.own.to_bytes()) <= PAGE_BYTES + 100
         page.written()
@@ -32,7 +32,7 @@ def test_a_page_is_bounded_and_refuses_copies_of_what_it_forgot() -> None:
     assert 70 < len(kept.own) < 90
     for stream in range(1, 1001):
         found = kept.claim(name_of(stream), 1, 5000, issued_us=stream)
-        assert found is (Claim.DONE if stream > 1000 - len(kept.own) else Claim.FORGOTTEN), stream
+        assert found is (ClaimVerdict.DONE if stream > 1000 - len(kept.own) else ClaimVerdict.FORGOTTEN), stream
     assert len(kept.own) < 90, "what is refused takes no room"
     assert not kept.changed
 
@@ -48,9 +48,11 @@ def test_a_forgotten_stream_goes_on_and_what_it_had_claimed_is_refused() -> None
     page.own.to_bytes()
     page.written()
     assert page.own.claims(name_of(0)) is None
-    assert page.claim(name_of(0), 4, 1000, issued_us=1000) is Claim.FIRST
-    assert [page.claim(name_of(0), number, 2000, issued_us=number) for number in (1, 2, 3)] == [Claim.FORGOTTEN] * 3
-    assert page.claim(name_of(0), 2, 2000, issued_us=999) is Claim.FIRST, "later than what was forgotten"
+    assert page.claim(name_of(0), 4, 1000, issued_us=1000) is ClaimVerdict.FIRST
+    assert [page.claim(name_of(0), number, 2000, issued_us=number) for number in (1, 2, 3)] == [
+        ClaimVerdict.FORGOTTEN
+    ] * 3
+    assert page.claim(name_of(0), 2, 2000, issued_us=999) is ClaimVerdict.FIRST, "later than what was forgotten"
 
 
 def test_what_is_open_is_not_forgotten_but_when_there_is_too_much_of_it() -> None:
@@ -59,22 +61,22 @@ def test_what_is_open_is_not_forgotten_but_when_there_is_too_much_of_it() -> Non
         page.claim(name_of(stream), 1, stream, issued_us=stream + 1)
     page.own.to_bytes()
     page.written()
-    assert page.claim(name_of(0), 1, 0, issued_us=1) is Claim.AGAIN
+    assert page.claim(name_of(0), 1, 0, issued_us=1) is ClaimVerdict.AGAIN
     assert not page.changed
     for stream in range(MAX_STREAMS, 2 * MAX_STREAMS):
         page.claim(name_of(stream), 1, stream, issued_us=stream + 1)
     assert len(Page.from_bytes(page.own.to_bytes())) == MAX_STREAMS
     page.written()
-    assert page.claim(name_of(1), 1, 1, issued_us=2) is Claim.FORGOTTEN
+    assert page.claim(name_of(1), 1, 1, issued_us=2) is ClaimVerdict.FORGOTTEN
 
 
 def test_the_floor_of_a_liar_goes_with_its_page() -> None:
     liar = Page()
     liar.floor_us = 1 << 62
     own = SharedPage(Page(), [liar])
-    assert own.claim(name_of(1), 1, 1, issued_us=5) is Claim.FORGOTTEN
+    assert own.claim(name_of(1), 1, 1, issued_us=5) is ClaimVerdict.FORGOTTEN
     assert own.own.to_bytes() == Page().to_bytes()
-    assert SharedPage(own.own).claim(name_of(1), 1, 1, issued_us=5) is Claim.FIRST
+    assert SharedPage(own.own).claim(name_of(1), 1, 1, issued_us=5) is ClaimVerdict.FIRST
 
 
 def test_what_one_node_has_forgotten_is_delivered_again_while_another_has_it_open() -> None:
@@ -84,8 +86,8 @@ def test_what_one_node_has_forgotten_is_delivered_again_while_another_has_it_ope
         own.claim(name_of(stream), 1, stream + 1, issued_us=stream + 1)
         own.own.complete(name_of(stream), 1, stream + 1)
     shared = SharedPage(Page.from_bytes(own.own.to_bytes()), [dead.own])
-    assert shared.claim(name_of(0), 1, 9, issued_us=1) is Claim.COPY
-    assert shared.claim(name_of(0), 1, 1, issued_us=1) is Claim.AGAIN
+    assert shared.claim(name_of(0), 1, 9, issued_us=1) is ClaimVerdict.COPY
+    assert shared.claim(name_of(0), 1, 1, issued_us=1) is ClaimVerdict.AGAIN
     assert shared.changed, "it is claimed in its own page before it is handled"
 
 
@@ -126,7 +128,7 @@ class Node:
         self.completed: list[tuple[bytes, int, int]] = []
         self.handled: set[tuple[int, int, int]] = set()
 
-    def deliver(self, stream: int, number: int, place: int, *, lost: bool) -> Claim:
+    def deliver(self, stream: int, number: int, place: int, *, lost: bool) -> ClaimVerdict:
         while True:
             if self.shared is None:
                 news = sorted((at, node, body) for node, (at, body) in self.log.kept.items() if at > self.revision)

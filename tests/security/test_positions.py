@@ -10,8 +10,8 @@ import pytest
 
 from agentbus.errors import AgentBusError, StorageFailed
 from agentbus.security import _replay_claim_store as module
-from agentbus.security._replay_claim_store import Delivery, Positions, page_of
-from agentbus.security._replay_claims import Claim, Claims
+from agentbus.security._replay_claim_store import ClaimStore, PendingDelivery, page_of
+from agentbus.security._replay_claims import Claims, ClaimVerdict
 from agentbus.security._replay_pages import Page
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
@@ -39,19 +39,19 @@ class Desk:
     def __init__(self, transport: Transport, writer: str) -> None:
         self.transport = transport
         self.node = writer
-        self.positions = Positions(transport, "city", node=writer, age_s=3600.0, writer=writer, replicas=1)
-        self.said: list[tuple[str, int, int, Claim | AgentBusError]] = []
+        self.positions = ClaimStore(transport, "city", node=writer, age_s=3600.0, writer=writer, replicas=1)
+        self.said: list[tuple[str, int, int, ClaimVerdict | AgentBusError]] = []
 
     def deliver(self, number: int, place: int, stream: str = "s") -> None:
-        def then(verdict: Claim | AgentBusError) -> None:
+        def then(verdict: ClaimVerdict | AgentBusError) -> None:
             self.said.append((stream, number, place, verdict))
 
-        self.positions.judge("c", Delivery(stream, stream_of(stream), number, Place(place), number, then))
+        self.positions.judge("c", PendingDelivery(stream, stream_of(stream), number, Place(place), number, then))
 
     def complete(self, number: int, place: int, stream: str = "s") -> None:
         self.positions.complete("c", stream, stream_of(stream), number, place)
 
-    async def verdict(self, number: int, place: int, stream: str = "s") -> Claim | AgentBusError:
+    async def verdict(self, number: int, place: int, stream: str = "s") -> ClaimVerdict | AgentBusError:
         before = len(self.said)
         self.deliver(number, place, stream)
         await until(lambda: len(self.said) > before)
@@ -84,35 +84,35 @@ async def desks(url: str) -> AsyncIterator[tuple[Desk, Desk]]:
 
 async def test_a_claim_is_known_to_all_nodes_and_written_before_it_is_told(url: str) -> None:
     async with desks(url) as (one, two):
-        assert await one.verdict(1, 10) is Claim.FIRST
+        assert await one.verdict(1, 10) is ClaimVerdict.FIRST
         assert (await one.kept()).open == {1: 10}
-        assert await two.verdict(1, 11) is Claim.COPY
-        assert await two.verdict(1, 10) is Claim.AGAIN
-        assert await two.verdict(2, 12) is Claim.FIRST
-        assert await one.verdict(2, 13) is Claim.COPY, "what the other wrote meanwhile is read"
+        assert await two.verdict(1, 11) is ClaimVerdict.COPY
+        assert await two.verdict(1, 10) is ClaimVerdict.AGAIN
+        assert await two.verdict(2, 12) is ClaimVerdict.FIRST
+        assert await one.verdict(2, 13) is ClaimVerdict.COPY, "what the other wrote meanwhile is read"
         one.complete(1, 10)
-        assert await one.verdict(3, 14) is Claim.FIRST
+        assert await one.verdict(3, 14) is ClaimVerdict.FIRST
         assert (await one.kept()).open == {2: 12, 3: 14}
         assert (await two.kept()).open == {1: 10, 2: 12}, "nobody writes for another"
-        assert await two.verdict(4, 15) is Claim.FIRST
-        assert await two.verdict(1, 10) is Claim.DONE
+        assert await two.verdict(4, 15) is ClaimVerdict.FIRST
+        assert await two.verdict(1, 10) is ClaimVerdict.DONE
 
 
 async def test_who_takes_over_goes_on_where_another_has_ended(url: str) -> None:
     async with desks(url) as (one, two):
         for number in (1, 2):
-            assert await one.verdict(number, 10 + number) is Claim.FIRST
+            assert await one.verdict(number, 10 + number) is ClaimVerdict.FIRST
         one.complete(1, 11)
-        assert await one.verdict(3, 13) is Claim.FIRST
+        assert await one.verdict(3, 13) is ClaimVerdict.FIRST
         one.positions.close()  # for good
-        assert await two.verdict(2, 22) is Claim.COPY
-        assert await two.verdict(2, 12) is Claim.AGAIN
-        assert await two.verdict(1, 11) is Claim.DONE
-        assert await two.verdict(9000, 14) is Claim.FIRST
-        assert await two.verdict(3, 13) is Claim.AGAIN, "however far the others have gone meanwhile"
+        assert await two.verdict(2, 22) is ClaimVerdict.COPY
+        assert await two.verdict(2, 12) is ClaimVerdict.AGAIN
+        assert await two.verdict(1, 11) is ClaimVerdict.DONE
+        assert await two.verdict(9000, 14) is ClaimVerdict.FIRST
+        assert await two.verdict(3, 13) is ClaimVerdict.AGAIN, "however far the others have gone meanwhile"
         two.complete(3, 13)
-        assert await two.verdict(9001, 15) is Claim.FIRST
-        assert await two.verdict(3, 13) in (Claim.DONE, Claim.OLD)
+        assert await two.verdict(9001, 15) is ClaimVerdict.FIRST
+        assert await two.verdict(3, 13) in (ClaimVerdict.DONE, ClaimVerdict.OLD)
 
 
 async def test_a_node_that_lies_withholds_and_lets_nothing_pass_again(url: str) -> None:
@@ -120,19 +120,19 @@ async def test_a_node_that_lies_withholds_and_lets_nothing_pass_again(url: str) 
         lie = Page()
         lies = lie.opened(stream_of("s"))
         for number in (1, 2):
-            assert await one.verdict(number, 10 + number) is Claim.FIRST
+            assert await one.verdict(number, 10 + number) is ClaimVerdict.FIRST
         one.complete(1, 11)
         lies.claim(1, 21)
         lies.claim(2, 22)
         lies.claim(3, 23)
         await one.transport.store("city.seen.liar.c.s", lie.to_bytes(), message_id="lies")
-        assert await one.verdict(9, 19) is Claim.FIRST
-        assert [await one.verdict(number, 20 + number) for number in (1, 2)] == [Claim.DONE, Claim.COPY]
-        assert await one.verdict(3, 13) is Claim.COPY, "this it can do"
-        assert await one.verdict(3, 23) is Claim.AGAIN
+        assert await one.verdict(9, 19) is ClaimVerdict.FIRST
+        assert [await one.verdict(number, 20 + number) for number in (1, 2)] == [ClaimVerdict.DONE, ClaimVerdict.COPY]
+        assert await one.verdict(3, 13) is ClaimVerdict.COPY, "this it can do"
+        assert await one.verdict(3, 23) is ClaimVerdict.AGAIN
         await one.transport.store("city.seen.liar.c.s", b"", message_id="unsaid")
-        assert await one.verdict(10, 20) is Claim.FIRST
-        assert await one.verdict(3, 13) is Claim.COPY
+        assert await one.verdict(10, 20) is ClaimVerdict.FIRST
+        assert await one.verdict(3, 13) is ClaimVerdict.COPY
 
 
 async def test_deliveries_are_told_in_their_order_whatever_their_streams(url: str) -> None:
@@ -143,7 +143,7 @@ async def test_deliveries_are_told_in_their_order_whatever_their_streams(url: st
         await until(lambda: len(one.said) == len(two.said) == 199)
         for desk in (one, two):
             assert [number for _, number, _, _ in desk.said] == list(range(1, 200))
-        firsts = [{said[1] for said in desk.said if said[3] is Claim.FIRST} for desk in (one, two)]
+        firsts = [{said[1] for said in desk.said if said[3] is ClaimVerdict.FIRST} for desk in (one, two)]
         assert not firsts[0] & firsts[1]
         assert firsts[0] | firsts[1] == set(range(1, 200))
 
@@ -155,7 +155,7 @@ async def test_completions_are_written_after_a_while_by_themselves(monkeypatch: 
         one.complete(1, 10)
         while (await one.kept()).open:  # noqa: ASYNC110 - what is waited for has no event
             await asyncio.sleep(0.005)
-        assert await two.verdict(1, 10) is Claim.DONE
+        assert await two.verdict(1, 10) is ClaimVerdict.DONE
 
 
 async def test_what_is_remembered_is_bounded_and_what_is_unwritten_is_not_forgotten(

@@ -8,25 +8,25 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from agentbus.errors import StorageFailed
-from agentbus.security._replay_claims import MAX_OPEN, Claim, Claims
-from agentbus.security._replay_protection import WINDOW, Replays, StreamKey, Window
+from agentbus.security._replay_claims import MAX_OPEN, Claims, ClaimVerdict
+from agentbus.security._replay_protection import WINDOW, ReplayDetector, ReplayWindow, StreamKey
 
 STREAM: StreamKey = ("ear", 1, "hall", "city.ev.x")
 KEY = bytes(32)
 
 
-def judged(replays: Replays, *numbers: int, issued_us: int = 100) -> list[bool]:
+def judged(replays: ReplayDetector, *numbers: int, issued_us: int = 100) -> list[bool]:
     return [not replays.judge(KEY, STREAM, number, issued_us).refusal for number in numbers]
 
 
 def test_each_number_passes_once_in_whatever_order() -> None:
-    replays = Replays(0)
+    replays = ReplayDetector(0)
     assert judged(replays, 3, 1, 2, 5, 4) == [True] * 5
     assert judged(replays, 1, 2, 3, 4, 5) == [False] * 5
 
 
 def test_gaps_and_inversions_are_told() -> None:
-    replays = Replays(0)
+    replays = ReplayDetector(0)
     heard = [replays.judge(KEY, STREAM, number, 100) for number in (4, 5, 9, 7, 3, 10)]
     assert [(one.skipped, one.late) for one in heard] == [
         (0, False),  # it may have begun to listen there
@@ -39,7 +39,7 @@ def test_gaps_and_inversions_are_told() -> None:
 
 
 def test_a_sender_that_counts_anew_has_skipped_nothing() -> None:
-    replays = Replays(0)
+    replays = ReplayDetector(0)
     replays.judge(KEY, STREAM, 1, 100)
     heard = replays.judge(KEY, STREAM, 1000, 101, begins=True)
     assert (heard.refusal, heard.skipped, heard.late) == ("", 0, False)
@@ -47,7 +47,7 @@ def test_a_sender_that_counts_anew_has_skipped_nothing() -> None:
 
 
 def test_the_window_has_an_end() -> None:
-    replays = Replays(0)
+    replays = ReplayDetector(0)
     assert judged(replays, 1, 3, WINDOW + 2, 3, 2) == [True, True, True, False, False]
     assert judged(replays, 4) == [True], "the last that the window holds"
     assert judged(replays, 2**63, WINDOW + 3) == [True, False], "a leap forgets all before"
@@ -55,14 +55,14 @@ def test_the_window_has_an_end() -> None:
 
 
 def test_what_was_issued_before_the_boot_is_refused() -> None:
-    replays = Replays(1000)
+    replays = ReplayDetector(1000)
     assert "boot" in replays.judge(KEY, STREAM, 1, 999).refusal
     assert not replays.judge(KEY, STREAM, 1, 1000).refusal
     assert "boot" in replays.judge(KEY, STREAM, 2, 999).refusal
 
 
 def test_streams_are_apart() -> None:
-    replays = Replays(0)
+    replays = ReplayDetector(0)
     others: list[tuple[bytes, StreamKey]] = [
         (bytes([1]) * 32, STREAM),
         (KEY, ("another ear", 1, "hall", "city.ev.x")),
@@ -76,7 +76,7 @@ def test_streams_are_apart() -> None:
 
 
 def test_a_flood_of_streams_by_one_key_pushes_out_nobody_elses() -> None:
-    replays = Replays(0, capacity=10)
+    replays = ReplayDetector(0, capacity=10)
     honest, flooding = b"h" * 32, b"f" * 32
     assert not replays.judge(honest, STREAM, 1, 100).refusal
     for number in range(1000):
@@ -97,7 +97,7 @@ class ReplaysMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.replays = Replays(50, capacity=4, window=8)
+        self.replays = ReplayDetector(50, capacity=4, window=8)
         self.sent: list[tuple[bytes, StreamKey, int, int]] = []
         self.passed: set[tuple[bytes, StreamKey, int, int]] = set()
         self.next: dict[tuple[bytes, StreamKey], int] = {}
@@ -136,7 +136,7 @@ TestReplays.settings = settings(max_examples=40, stateful_step_count=40, deadlin
 
 @given(st.lists(st.integers(1, 60), max_size=80), st.integers(1, 60))
 def test_a_window_refuses_what_came_and_what_is_too_old_and_nothing_else(numbers: list[int], first: int) -> None:
-    window, came, highest = Window(first, window=16), {first}, first
+    window, came, highest = ReplayWindow(first, window=16), {first}, first
     for number in numbers:
         expected = number not in came and number > highest - 16
         assert (not window.take(number, 16).refusal) == expected
@@ -149,16 +149,16 @@ def test_a_window_refuses_what_came_and_what_is_too_old_and_nothing_else(numbers
 
 def test_a_claim_is_of_one_place_and_ends_when_it_is_completed() -> None:
     claims = Claims()
-    assert claims.claim(1, 10) is Claim.FIRST
-    assert claims.claim(1, 10) is Claim.AGAIN
-    assert claims.claim(1, 11) is Claim.COPY, "before it is completed, too"
+    assert claims.claim(1, 10) is ClaimVerdict.FIRST
+    assert claims.claim(1, 10) is ClaimVerdict.AGAIN
+    assert claims.claim(1, 11) is ClaimVerdict.COPY, "before it is completed, too"
     claims.complete(1, 11)
-    assert claims.claim(1, 10) is Claim.AGAIN, "a copy's end completes nothing"
+    assert claims.claim(1, 10) is ClaimVerdict.AGAIN, "a copy's end completes nothing"
     claims.complete(1, 10)
-    assert claims.claim(1, 10) is Claim.DONE
-    assert claims.claim(1, 12) is Claim.DONE
-    assert claims.claim(2**40, 13) is Claim.FIRST
-    assert claims.claim(2, 14) is Claim.OLD
+    assert claims.claim(1, 10) is ClaimVerdict.DONE
+    assert claims.claim(1, 12) is ClaimVerdict.DONE
+    assert claims.claim(2**40, 13) is ClaimVerdict.FIRST
+    assert claims.claim(2, 14) is ClaimVerdict.OLD
 
 
 def test_what_fails_for_long_is_remembered_however_many_come_after_it() -> None:
@@ -167,8 +167,8 @@ def test_what_fails_for_long_is_remembered_however_many_come_after_it() -> None:
     for number in range(2, 3 * WINDOW):
         claims.claim(number, number)
         claims.complete(number, number)
-    assert claims.claim(1, 1) is Claim.AGAIN
-    assert claims.claim(1, 99_999) is Claim.COPY
+    assert claims.claim(1, 1) is ClaimVerdict.AGAIN
+    assert claims.claim(1, 99_999) is ClaimVerdict.COPY
     assert len(claims.to_bytes()) < 100
 
 
@@ -176,9 +176,9 @@ def test_open_claims_have_a_limit() -> None:
     claims = Claims()
     for number in range(1, MAX_OPEN + 1):
         claims.claim(number, number)
-    assert claims.claim(MAX_OPEN + 1, MAX_OPEN + 1) is Claim.FULL
+    assert claims.claim(MAX_OPEN + 1, MAX_OPEN + 1) is ClaimVerdict.FULL
     claims.complete(1, 1)
-    assert claims.claim(MAX_OPEN + 1, MAX_OPEN + 1) is Claim.FIRST
+    assert claims.claim(MAX_OPEN + 1, MAX_OPEN + 1) is ClaimVerdict.FIRST
 
 
 ACTS = st.lists(st.tuples(st.sampled_from(["deliver", "complete"]), st.integers(1, 12), st.integers(1, 3)), max_size=60)
@@ -198,12 +198,12 @@ def test_claims_are_as_a_model_that_remembers_all_and_outlive_being_kept(
             continue
         found = claims.claim(number, place)
         if number in done:
-            assert found is Claim.DONE
+            assert found is ClaimVerdict.DONE
         elif number not in places:
-            assert found is Claim.FIRST
+            assert found is ClaimVerdict.FIRST
             places[number] = place
         else:
-            assert found is (Claim.AGAIN if places[number] == place else Claim.COPY)
+            assert found is (ClaimVerdict.AGAIN if places[number] == place else ClaimVerdict.COPY)
 
 
 @given(st.binary(min_size=1, max_size=200))
@@ -212,7 +212,7 @@ def test_bytes_that_are_no_claims_are_not_taken_for_none(body: bytes) -> None:
         claims = Claims.from_bytes(body)
     except StorageFailed:
         return
-    assert claims.to_bytes() == body or claims.look(1, 1) is not Claim.FULL
+    assert claims.to_bytes() == body or claims.look(1, 1) is not ClaimVerdict.FULL
 
 
 @pytest.mark.parametrize("cut", range(1, 60, 7))

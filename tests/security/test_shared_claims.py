@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.security._replay_claims import Claim, Claims, Shared
+from agentbus.security._replay_claims import Claims, ClaimVerdict, SharedClaims
 
 NODES = ("a", "b")
 NUMBERS = st.sampled_from([1, 1, 2, 4098, 9000])
@@ -38,14 +38,14 @@ class Node:
     def __init__(self, name: str, log: Log) -> None:
         self.name = name
         self.log = log
-        self.shared: Shared | None = None
+        self.shared: SharedClaims | None = None
         self.own = b""
         self.others: dict[str, Claims] = {}
         self.revision = 0
         self.completed: list[tuple[int, int]] = []
         self.handled: set[tuple[int, int]] = set()
 
-    def deliver(self, number: int, place: int, *, lost: bool = False) -> Claim:
+    def deliver(self, number: int, place: int, *, lost: bool = False) -> ClaimVerdict:
         """`lost`: the acknowledgement of a write is."""
         while True:
             if self.shared is None:
@@ -55,7 +55,7 @@ class Node:
                         self.own = body
                     else:
                         self.others[name] = Claims.from_bytes(body)
-                self.shared = Shared(Claims.from_bytes(self.own), self.others.values())
+                self.shared = SharedClaims(Claims.from_bytes(self.own), self.others.values())
             for done in self.completed:
                 self.shared.own.complete(*done)
             found = self.shared.claim(number, place)
@@ -71,7 +71,7 @@ class Node:
                 self.completed.clear()
                 break
             self.shared, lost = None, False
-        if found in (Claim.FIRST, Claim.AGAIN):
+        if found in (ClaimVerdict.FIRST, ClaimVerdict.AGAIN):
             self.handled.add((number, place))
         return found
 
@@ -90,7 +90,7 @@ def done(acts: list[Act], *, lies: bool) -> dict[str, Node]:
         match act:
             case "deliver":
                 found = nodes[name].deliver(number, place, lost=flag)
-                if found in (Claim.FIRST, Claim.AGAIN):
+                if found in (ClaimVerdict.FIRST, ClaimVerdict.AGAIN):
                     claimed.setdefault(number, place)
                 elif not lies and claimed.get(number) == place:
                     assert number in completed, f"{name}: {found} for what nobody has completed"

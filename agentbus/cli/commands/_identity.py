@@ -309,14 +309,14 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     """The identity that an enroller has issued. `keep` is called before it is asked."""
 
     from agentbus.security._credentials import Credentials, read_secret
-    from agentbus.security._enrolment_renewal import Showing, join
+    from agentbus.security._enrolment_renewal import NewcomerEvidence, join
     from agentbus.security._identity import Identity
     from agentbus.security.admission import Challenge
     from agentbus.security.enroller._one_time_tokens import read_token, read_voucher
 
     joiner = Credentials.load(arguments.joiner)
     key = arguments.join_key
-    showing = Showing(
+    showing = NewcomerEvidence(
         join_key=read_secret(key, "agentbus realm init makes one").strip() if key else "",
         vouchers=tuple(map(read_voucher, arguments.voucher)),
         token=read_token(arguments.token)[0] if arguments.token else None,

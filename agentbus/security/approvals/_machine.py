@@ -70,7 +70,7 @@ class ApprovalsConfig:
                 raise ConfigurationError(f"approvals: {name}={value!r}: use a whole number from 1")
 
 
-class Docket:
+class PendingApprovals:
     """The calls of one desk.
 
     Args:

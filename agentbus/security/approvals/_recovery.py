@@ -20,7 +20,7 @@ from ...errors import AgentBusError, Conflict, said
 from ...storage import Bucket
 from ...transports._stream_specs import default
 from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
-from ._machine import Docket
+from ._machine import PendingApprovals
 from ._model import Answered, Asked, Call, Decided
 from ._requests import facts, is_about
 
@@ -37,7 +37,7 @@ Read = Callable[[AnswerRequest, Context], Answered]
 """Verifies an answer. Raises `Unauthorized`."""
 
 
-class Shelf:
+class ApprovalStore:
     """The kept calls of one desk.
 
     Args:
@@ -139,7 +139,7 @@ class Shelf:
         )
 
 
-class Keeper:
+class ApprovalRecovery:
     """The calls of one desk that are kept.
 
     Args:
@@ -151,7 +151,12 @@ class Keeper:
     """
 
     def __init__(
-        self, ctx: Context, docket: Docket, proofs: dict[str, list[AnswerRequest]], read: Read, shelf: Shelf
+        self,
+        ctx: Context,
+        docket: PendingApprovals,
+        proofs: dict[str, list[AnswerRequest]],
+        read: Read,
+        shelf: ApprovalStore,
     ) -> None:
         self.shelf = shelf
         self._ctx = ctx
@@ -169,7 +174,7 @@ class Keeper:
         call = self._call(kept)
         if not is_about(call, question):
             return None
-        decided = self._replay(Docket(), replace(call, until_s=float("inf")), kept.answers)
+        decided = self._replay(PendingApprovals(), replace(call, until_s=float("inf")), kept.answers)
         if decided is not None:
             return decided if await self.shelf.take(place, revision) else None
         if kept.node != self._ctx.node and kept.node not in await self._desks():
@@ -215,7 +220,7 @@ class Keeper:
         call = self._call(kept)
         if call.until_s <= self._ctx.now() or self._docket.get(call.about.id) is not None:
             return False
-        return self._replay(Docket(), call, kept.answers) is None
+        return self._replay(PendingApprovals(), call, kept.answers) is None
 
     async def _desks(self) -> set[str]:
         """The nodes whose desks answer."""
@@ -246,7 +251,7 @@ class Keeper:
         self.shelf.places[id] = place
         return True
 
-    def _replay(self, docket: Docket, call: Call, answers: Sequence[AnswerRequest]) -> Decided | None:
+    def _replay(self, docket: PendingApprovals, call: Call, answers: Sequence[AnswerRequest]) -> Decided | None:
         """Asks a docket, and gives it the answers that still count."""
         now = self._ctx.now()
         effects = docket.handle(Asked(call), now)

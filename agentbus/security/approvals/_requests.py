@@ -9,7 +9,7 @@ from ...approvals import Question
 from ...errors import AgentBusError, DeadlineExceeded, Refused
 from ..electorate import Electorate
 from ._codec import WaitingReply, encode_call
-from ._machine import Docket
+from ._machine import PendingApprovals
 from ._model import Call, Decided, Outcome, Subject
 
 SHOWN_BYTES = 2048
@@ -49,7 +49,7 @@ def is_about(call: Call, question: Question) -> bool:
     return seen == (question.approval, question.agent, question.behavior, question.type, question.payload)
 
 
-def waiting(docket: Docket, id: str, ctx: Context) -> WaitingReply:  # noqa: A002
+def waiting(docket: PendingApprovals, id: str, ctx: Context) -> WaitingReply:  # noqa: A002
     """The waiting calls, without large payloads; or the call of that number, with its payload."""
     reply = WaitingReply(realm=ctx.realm, node=ctx.node)
     size = 0

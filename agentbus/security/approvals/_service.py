@@ -17,9 +17,9 @@ from ...approvals import Question, Settle
 from ...errors import AgentBusError, Busy, Refused, said
 from .._enrolment_signatures import Issuers
 from ._codec import AnswerReply, AnswerRequest, ApprovalDecided, WaitingReply, WaitingRequest, encode_decided
-from ._machine import ApprovalsConfig, Docket
+from ._machine import ApprovalsConfig, PendingApprovals
 from ._model import Agreed, Answered, Asked, AskedAgain, Decided, Gone, Outcome, Refusal, Tick
-from ._recovery import Keeper, Shelf
+from ._recovery import ApprovalRecovery, ApprovalStore
 from ._requests import LIST_BYTES, SHOWN_BYTES, call_for, enrolled, error_of, facts, waiting  # noqa: F401 # pyright: ignore[reportUnusedImport]
 from ._signatures import ROLE, Approvers, verified_answer
 
@@ -66,13 +66,13 @@ class Approvals(Agent):
         self.config = config or ApprovalsConfig()
         self._approvers = Approvers(approvers, issuers, role)
         self._durable = durable
-        self._docket = Docket(self.config)
+        self._docket = PendingApprovals(self.config)
         self._settles: dict[str, Settle] = {}
         self._untold: deque[ApprovalDecided] = deque(maxlen=self.config.remembered)
         self._ctx: Context | None = None
         self._nodes: dict[str, str] = {}  # of calls that wait: the requester's
         self._proofs: dict[str, list[AnswerRequest]] = {}  # of calls that wait: the answers of those who agreed
-        self._keeper: Keeper | None = None
+        self._keeper: ApprovalRecovery | None = None
         self._restoring: asyncio.Task[None] | None = None
 
     # -- what the node calls ---------------------------------------------------------------------------------------
@@ -112,7 +112,7 @@ class Approvals(Agent):
         if error is not None:
             raise error
 
-    def _opened(self, question: Question) -> tuple[Context, Keeper]:
+    def _opened(self, question: Question) -> tuple[Context, ApprovalRecovery]:
         if self._ctx is None or self._keeper is None:
             raise Busy(f"{question.agent}.{question.behavior}: the desk for approval {question.approval!r} is closed")
         return self._ctx, self._keeper
@@ -153,7 +153,9 @@ class Approvals(Agent):
     async def open(self, ctx: Context) -> None:
         """From now on calls may come."""
         self._ctx = ctx
-        self._keeper = Keeper(ctx, self._docket, self._proofs, self._read, Shelf(ctx, self.config.keep_s))
+        self._keeper = ApprovalRecovery(
+            ctx, self._docket, self._proofs, self._read, ApprovalStore(ctx, self.config.keep_s)
+        )
         self._restoring = asyncio.create_task(self._restore(self._keeper), name=f"{ctx.me}: restore")
 
     @on_stop
@@ -215,7 +217,7 @@ class Approvals(Agent):
     # -- inside ----------------------------------------------------------------------------------------------------
 
     @staticmethod
-    async def _restore(keeper: Keeper) -> None:
+    async def _restore(keeper: ApprovalRecovery) -> None:
         while True:
             await keeper.restore()
             await asyncio.sleep(RESTORE_S)

@@ -28,7 +28,7 @@ def epochs_subject(realm: str) -> str:
     return f"{realm}.epochs.set"
 
 
-class Following:
+class VoterSetFollower:
     """One node's.
 
     Args:

@@ -19,7 +19,7 @@ from ...wire.v1.enrolling_pb2 import (
 from .._credentials import RealmFile, reentry_of, told_reentry
 from .._keys import KEY_BYTES, KeyPair, verified
 from ..admission import MAX_VOUCHERS, Challenge, Voucher
-from ..realm._identity_issuer import Issued, Wanted
+from ..realm._identity_issuer import IssuedCredentials, Wanted
 from ._model import NEWCOMER, NONCE_BYTES, Proofs, Request, Wish
 
 __all__ = [
@@ -153,7 +153,7 @@ def decode_request(message: EnrolmentRequest) -> Request:
 
 
 def encode_grant(
-    issued: Issued, realm: RealmFile, account_jwt: str, wish: bytes, issuer: KeyPair, epoch_set: bytes = b""
+    issued: IssuedCredentials, realm: RealmFile, account_jwt: str, wish: bytes, issuer: KeyPair, epoch_set: bytes = b""
 ) -> EnrolmentGrant:
     """The answer to a wish, with all that was issued. It includes the account's JWT, in which the operator names the
     keys that may issue. The issuing key signs all of it, also the servers' addresses and their authority. A voter set
@@ -187,12 +187,14 @@ def decode_puzzle(message: EnrolmentGrant) -> Challenge | None:
     return Challenge(told.challenge, told.bits) if message.HasField("puzzle") else None
 
 
-def decode_grant(message: EnrolmentGrant) -> tuple[Issued, RealmFile, str]:
+def decode_grant(message: EnrolmentGrant) -> tuple[IssuedCredentials, RealmFile, str]:
     """The issued credentials, the realm, and its account's JWT; nothing of it is verified. Raises `Unauthorized`."""
     try:
         told = json.loads(message.realm)
         realm = RealmFile.of_json(told)
-        issued = Issued(jwt=message.jwt, enrolment=message.enrolment, reentry=reentry_of(told.get("reentry")))
+        issued = IssuedCredentials(
+            jwt=message.jwt, enrolment=message.enrolment, reentry=reentry_of(told.get("reentry"))
+        )
     except (ValueError, TypeError, ConfigurationError, RecursionError) as error:
         raise Unauthorized(f"not what an enroller answers: {error}") from None
     return issued, realm, str(told.get("account_jwt", ""))

@@ -33,8 +33,8 @@ from ..admission import (
 )
 from ..electorate._model import VOTERS
 from ..electorate._voter_register import Register
-from ..realm._admission_config import JOIN_KEY, PUZZLE, QUORUM, Demands
-from ..realm._identity_issuer import REENTERING, REENTRY_S, VALID_S, Issued, Wanted, issue_with_reentry
+from ..realm._admission_config import JOIN_KEY, PUZZLE, QUORUM, AdmissionConfig
+from ..realm._identity_issuer import REENTERING, REENTRY_S, VALID_S, IssuedCredentials, Wanted, issue_with_reentry
 from ._codec import signed_part
 from ._model import NEWCOMER, RENEWAL, Request
 
@@ -45,7 +45,7 @@ MAX_REMEMBERED = 100_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Terms:
+class EnrolmentTerms:
     """What newcomers may ask for over the network. By hand, or by a token, more is possible.
 
     Attributes:
@@ -72,7 +72,7 @@ class Terms:
             raise Refused(f"nobody is admitted over the bus for job {min(beyond)!r}: be enrolled by hand")
 
 
-def policy_of(demands: Demands, join_key: Callable[[], str], secret: bytes) -> Admission:
+def policy_of(demands: AdmissionConfig, join_key: Callable[[], str], secret: bytes) -> Admission:
     """The policy that a realm's settings ask for. The quota comes last: it counts what it admits.
 
     Args:
@@ -95,7 +95,7 @@ def policy_of(demands: Demands, join_key: Callable[[], str], secret: bytes) -> A
     return AllOf(*policies)
 
 
-class StillEnrolled:
+class RenewalPolicy:
     """Renews enrolments: for the same node and role, and for no more names or jobs. This is possible until `REENTRY_S`
     seconds after the end, as there may have been no enroller.
 
@@ -140,7 +140,7 @@ class StillEnrolled:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class RealmSnapshot:
     """The realm's present state.
 
     Attributes:
@@ -164,7 +164,7 @@ class Standing:
         return public_nkey(key, Kind.USER) in self.revoked
 
 
-class Desk:
+class EnrolmentDecider:
     """One enroller's decisions.
 
     Args:
@@ -181,22 +181,22 @@ class Desk:
     def __init__(
         self,
         admission: Admission,
-        renewal: StillEnrolled,
+        renewal: RenewalPolicy,
         signing: Callable[[str], KeyPair],
         *,
-        terms: Terms | None = None,
+        terms: EnrolmentTerms | None = None,
         valid_s: int = VALID_S,
     ) -> None:
         self._admission = admission
         self._renewal = renewal
         self._signing = signing
-        self.terms = terms or Terms()
+        self.terms = terms or EnrolmentTerms()
         self._valid_s = valid_s
         self._nonces: dict[bytes, float] = {}
 
     def decide(
-        self, request: Request, standing: Standing, register: Register, tokens: dict[bytes, Token], now_s: float
-    ) -> Issued | Challenge:
+        self, request: Request, standing: RealmSnapshot, register: Register, tokens: dict[bytes, Token], now_s: float
+    ) -> IssuedCredentials | Challenge:
         """The issued credentials, or a puzzle to be solved first.
 
         Args:
@@ -258,7 +258,7 @@ class Desk:
         register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
         return issued
 
-    def _issue(self, request: Request, standing: Standing, now_s: float, valid_s: int) -> Issued:
+    def _issue(self, request: Request, standing: RealmSnapshot, now_s: float, valid_s: int) -> IssuedCredentials:
         wanted = request.wish.wanted
         self._once(request.wish.nonce, now_s)  # only for admitted ones: others could fill the memory
         return issue_with_reentry(wanted, self._signing, standing.public, int(now_s), valid_s)

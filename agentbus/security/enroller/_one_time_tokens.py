@@ -63,7 +63,7 @@ def read_token(path: Path) -> tuple[KeyPair, Token]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Applying:
+class ApplicationFile:
     """An application, read. Attributes: `body`: its bytes; `wanted`, `realm`: what they ask for."""
 
     body: bytes
@@ -86,7 +86,7 @@ def write_application(path: Path, pair: KeyPair, wanted: Wanted, realm: str) -> 
     _write(path, told)
 
 
-def read_application(path: Path) -> Applying:
+def read_application(path: Path) -> ApplicationFile:
     """Reads an application, and verifies its signature. Raises `ConfigurationError`."""
     wrong = f"{path} holds no application: agentbus identity request makes one"
     try:
@@ -99,7 +99,7 @@ def read_application(path: Path) -> Applying:
         raise ConfigurationError(wrong) from None
     if not verified(wanted.key, APPLYING + body, signature):
         raise ConfigurationError(f"{path}: it is not signed by the key that it asks for")
-    return Applying(body=body, wanted=wanted, realm=realm)
+    return ApplicationFile(body=body, wanted=wanted, realm=realm)
 
 
 def write_voucher(path: Path, voucher: Voucher) -> None:

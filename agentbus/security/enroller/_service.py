@@ -36,12 +36,12 @@ from ..realm._folder import ACCOUNT_JWT, JOIN_KEY, signing_key
 from ..realm._identity_issuer import REENTRY_S, VALID_S
 from ..realm._jwt import decode, revocations
 from ..realm._permissions import Layout
-from ..realm._registry_file import BOOKS, Books, open_books, read_books
+from ..realm._registry_file import BOOKS, RegistryFile, open_books, read_books
 from ..realm._state import REALM, read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
-from ._decisions import RESERVED, Desk, Standing, StillEnrolled, Terms, policy_of
+from ._decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy, policy_of
 from ._stream_specs import BUCKET_BYTES, stream_specs
-from ._voter_set_publisher import Publisher, with_seats
+from ._voter_set_publisher import VoterSetPublisher, with_seats
 
 ROLE = "enroller"
 TICK_S = 0.25
@@ -74,7 +74,7 @@ class Enroller(Agent):
         folder: Path | str,
         *,
         admission: Sequence[Admission] | None = None,
-        terms: Terms | None = None,
+        terms: EnrolmentTerms | None = None,
         valid_s: int = VALID_S,
         streams: StreamLimits | None = None,
         bucket_bytes: int = BUCKET_BYTES,
@@ -95,9 +95,11 @@ class Enroller(Agent):
         self._quotas = [*quotas(policy)]
         self._recall(read_books(self._folder))
         self._follows_terms = terms is None
-        renewal = StillEnrolled(self._issuers, self._state.public.realm, self._void)
-        self._desk = Desk(policy, renewal, lambda role: signing_key(self._folder, role), terms=terms, valid_s=valid_s)
-        self._publisher = Publisher(self._state.public.realm, lambda signed: self._set(signed) is not None)
+        renewal = RenewalPolicy(self._issuers, self._state.public.realm, self._void)
+        self._desk = EnrolmentDecider(
+            policy, renewal, lambda role: signing_key(self._folder, role), terms=terms, valid_s=valid_s
+        )
+        self._publisher = VoterSetPublisher(self._state.public.realm, lambda signed: self._set(signed) is not None)
         self._seen: list[tuple[int, int]] | None = None
         self._due: float | None = None
         self._newest = b""
@@ -236,12 +238,12 @@ class Enroller(Agent):
             self._keep(books, self._register(books, standing), now_s)
         self._seen = seen
 
-    def _recall(self, books: Books) -> None:
+    def _recall(self, books: RegistryFile) -> None:
         """Reads the quotas' counts from the register's file, as a sponsor may have got another key by hand."""
         for quota, counted in zip(self._quotas, books.quotas, strict=False):
             quota.recall(counted)
 
-    def _keep(self, books: Books, register: Register, now_s: float) -> None:
+    def _keep(self, books: RegistryFile, register: Register, now_s: float) -> None:
         """Writes the members to the register's file, with the next voter set if this enroller may issue it."""
         if self._publisher.issues:
             books.signed = register.issue(now_s)[1]
@@ -251,7 +253,7 @@ class Enroller(Agent):
         self._due = register.next_deadline()
         self._newest = books.signed
 
-    def _register(self, books: Books, standing: Standing) -> Register:
+    def _register(self, books: RegistryFile, standing: RealmSnapshot) -> Register:
         """The register of the file's members, without revoked ones."""
         realm = self._state.public.realm
         last = own_set(books.signed, realm)
@@ -279,7 +281,7 @@ class Enroller(Agent):
     def _stamps(self) -> list[tuple[int, int]]:
         return [_stamp(self._folder / name) for name in (BOOKS, REALM, ACCOUNT_JWT)]
 
-    def _standing(self) -> Standing:
+    def _standing(self) -> RealmSnapshot:
         """The realm's present state, as the operator has signed it. Raises `Refused` if the signature is not valid."""
         try:
             self._state = read_state(self._folder)
@@ -289,10 +291,10 @@ class Enroller(Agent):
             raise Refused(f"the enroller's folder can't be used: {error}") from None
         public, layout = self._state.public, self._state.layout
         if self._follows_terms:  # the operator may have added a ledger
-            self._desk.terms = Terms(reserved=frozenset((*RESERVED, *layout.escrows, *layout.former_escrows)))
+            self._desk.terms = EnrolmentTerms(reserved=frozenset((*RESERVED, *layout.escrows, *layout.former_escrows)))
         if claims["iss"] != public.operator or claims["sub"] != public.account:
             raise Refused("the enroller's account.jwt is not of its realm's operator")
-        return Standing(public=public, revoked=revocations(claims), account_jwt=jwt)
+        return RealmSnapshot(public=public, revoked=revocations(claims), account_jwt=jwt)
 
     def _issuers(self) -> Issuers:
         return self._state.public.issuers

@@ -24,7 +24,7 @@ MAX_TRIED = 4096
 """Sets that were tried and not acknowledged, and are known again: more than there are in a quarter of an hour."""
 
 
-class Publisher:
+class VoterSetPublisher:
     """One enroller's.
 
     Args:

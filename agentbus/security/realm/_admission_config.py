@@ -27,7 +27,7 @@ _FORM = re.compile(r"join-key|quorum:[1-9]\d{0,3}|puzzle:[1-9]\d?")
 _QUOTA = re.compile(r"(\d{1,6})/(\d{1,9}(?:\.\d+)?)(:no-vote)?")
 
 
-class QuotaDemand(NamedTuple):
+class QuotaConfig(NamedTuple):
     """See `admission.Quota`."""
 
     per_sponsor: int
@@ -36,7 +36,7 @@ class QuotaDemand(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Demands:
+class AdmissionConfig:
     """The conditions for newcomers.
 
     Attributes:
@@ -70,21 +70,21 @@ class Demands:
         """The number behind a form; 0 when the form is not demanded."""
         return next((int(each.partition(":")[2]) for each in self.admit if each.startswith(f"{form}:")), 0)
 
-    def demanded_quota(self) -> QuotaDemand:
+    def demanded_quota(self) -> QuotaConfig:
         """The quota. Only where there is one."""
         found = _QUOTA.fullmatch(self.quota)
         assert found is not None
-        return QuotaDemand(int(found[1]), float(found[2]), "no vote" if found[3] else "decline")
+        return QuotaConfig(int(found[1]), float(found[2]), "no vote" if found[3] else "decline")
 
 
-def read_demands(enroller: Path) -> Demands:
+def read_demands(enroller: Path) -> AdmissionConfig:
     """Reads the file in an enroller's folder. Without a file the join key is demanded. Raises `ConfigurationError`."""
     path = enroller / DEMANDS
     if not path.exists():
-        return Demands()
+        return AdmissionConfig()
     try:
         told = json.loads(read_secret(path, "agentbus realm init makes one"))
-        return Demands(
+        return AdmissionConfig(
             admit=tuple(map(str, told["admit"])), quota=str(told["quota"]), probation_s=float(told["probation_s"])
         )
     except ConfigurationError as error:
@@ -93,7 +93,7 @@ def read_demands(enroller: Path) -> Demands:
         raise ConfigurationError(f"{path}: {type(error).__name__}: {error}") from None
 
 
-def write_demands(enroller: Path, demands: Demands) -> None:
+def write_demands(enroller: Path, demands: AdmissionConfig) -> None:
     """Writes the file. Raises `ConfigurationError`."""
     told = {"admit": list(demands.admit), "quota": demands.quota, "probation_s": demands.probation_s}
     write_secret(enroller / DEMANDS, json.dumps(told) + "\n")

@@ -43,7 +43,7 @@ DATA, NEW, BEFORE = "jetstream", "jetstream.new", "jetstream.before"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Move:
+class MigrationPlan:
     """The data to move.
 
     Attributes:
@@ -81,7 +81,7 @@ def put_back(folders: Sequence[Path]) -> None:
         shutil.rmtree(folder / DATA, ignore_errors=True)
 
 
-async def move_data(move: Move) -> list[str]:
+async def move_data(move: MigrationPlan) -> list[str]:
     """Fills the cluster's new folders, and puts them in place; returns the names of the streams.
 
     Raises:
@@ -107,7 +107,7 @@ async def move_data(move: Move) -> list[str]:
     return streams
 
 
-async def _moved(move: Move) -> list[str]:
+async def _moved(move: MigrationPlan) -> list[str]:
     routes = [free_port(LOOPBACK, 0) for _ in move.names]
     word = secrets.token_urlsafe(16)
     together = {
@@ -140,7 +140,7 @@ async def _moved(move: Move) -> list[str]:
 
 
 @asynccontextmanager
-async def _served(move: Move, number: int, data: str, more: Mapping[str, Any]) -> AsyncGenerator[str]:
+async def _served(move: MigrationPlan, number: int, data: str, more: Mapping[str, Any]) -> AsyncGenerator[str]:
     """A server of its own on a folder's data; its URL."""
     folder, port = move.folders[number], free_port(LOOPBACK, 0)
     settings = {
@@ -172,7 +172,7 @@ async def _served(move: Move, number: int, data: str, more: Mapping[str, Any]) -
 
 
 @asynccontextmanager
-async def _connected(url: str, move: Move) -> AsyncGenerator[NatsTransport]:
+async def _connected(url: str, move: MigrationPlan) -> AsyncGenerator[NatsTransport]:
     pair, jwt = move.user
 
     async def endpoint() -> Endpoint:
@@ -301,7 +301,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
         if error.errno == EADDRINUSE:
             where = realm.public.urls[0]
             raise ConfigurationError(f"a server still runs at {where}: stop it first, its data is moved") from None
-    move = Move(
+    move = MigrationPlan(
         accounts=(
             realm.accounts(realm.account_jwt(now_s), now_s, full=False, connections=-1),
             realm.accounts(realm.account_jwt(now_s), now_s, full=False, connections=-1, servers=servers),

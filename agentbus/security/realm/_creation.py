@@ -12,7 +12,7 @@ from ...errors import ConfigurationError
 from .._credentials import RealmFile, write_secret
 from .._keys import KeyPair, Kind
 from . import _server_config as server_files
-from ._admission_config import Demands, write_demands
+from ._admission_config import AdmissionConfig, write_demands
 from ._certificates import authority, server_certificate
 from ._folder import ENROLLER, JOIN_KEY, JOINER_S, RealmFolder, signing_key
 from ._identity_issuer import LONGEST_S, Wanted
@@ -41,7 +41,7 @@ def create(
     listen: str = "127.0.0.1",
     limits: ServerLimits | None = None,
     log: str = "",
-    admission: Demands | None = None,
+    admission: AdmissionConfig | None = None,
 ) -> RealmFolder:
     """Creates a realm.
 
@@ -104,7 +104,7 @@ def create(
         write_secret(where / "server.conf", text)
     state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
     write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")
-    write_demands(folder / "enroller", admission or Demands())
+    write_demands(folder / "enroller", admission or AdmissionConfig())
     made = RealmFolder(folder)
     made.write(state, now_s)
     _identities(made, now_s)

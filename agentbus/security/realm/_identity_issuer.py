@@ -75,7 +75,7 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Issued:
+class IssuedCredentials:
     """The issued JWT and enrolment, and the credentials to renew them after their end."""
 
     jwt: str = field(repr=False)
@@ -83,7 +83,7 @@ class Issued:
     reentry: Reentry | None = None
 
 
-def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s: int = VALID_S) -> Issued:
+def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s: int = VALID_S) -> IssuedCredentials:
     """Issues. Raises `ConfigurationError`: the issuer is not the role's present one, or a validity out of range."""
     if realm.roles.get(wanted.role, ("",))[0] != issuer.public:
         raise ConfigurationError(f"{issuer.public} is not the key that issues role {wanted.role!r} in {realm.realm!r}")
@@ -103,7 +103,7 @@ def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s
         expires_s=end,
         issuer=issuer.key,
     )
-    return Issued(
+    return IssuedCredentials(
         jwt=encode(user_claims(user, wanted.node, realm.account, end, tags), issuer, now_s),
         enrolment=signed_enrolment(enrolment, issuer),
     )
@@ -111,7 +111,7 @@ def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s
 
 def issue_with_reentry(
     wanted: Wanted, signing: Callable[[str], KeyPair], realm: RealmFile, now_s: int, valid_s: int
-) -> Issued:
+) -> IssuedCredentials:
     """As `issue`, with credentials by which the same key can renew its enrolment for `REENTRY_S` more seconds.
 
     Args:

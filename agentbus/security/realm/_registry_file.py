@@ -33,7 +33,7 @@ PAUSE_S = 0.005
 
 
 @dataclass(slots=True)
-class Books:
+class RegistryFile:
     """Attributes: members: the enrolled identities. signed: the newest voter set; empty before the first. quotas: the
     counts of each quota of the enroller's policy, in the policy's order. tokens: the valid tokens, by public key.
     former: members whose node has another key now, while their own is still valid.
@@ -57,7 +57,7 @@ class Books:
 
 
 @contextmanager
-def open_books(enroller: Path) -> Generator[Books]:
+def open_books(enroller: Path) -> Generator[RegistryFile]:
     """The register file in an enroller's folder, for this process alone. Changes are stored when the block ends without
     an error.
 
@@ -73,24 +73,24 @@ def open_books(enroller: Path) -> Generator[Books]:
             write_secret(enroller / BOOKS, json.dumps(told) + "\n")
 
 
-def _former(books: Books, before: tuple[Member, ...], now_s: float) -> tuple[Member, ...]:
+def _former(books: RegistryFile, before: tuple[Member, ...], now_s: float) -> tuple[Member, ...]:
     """Members whose node has another key now, while their own is still valid."""
     present = {member.key for member in books.members}
     return tuple(each for each in (*books.former, *before) if each.key not in present and each.until_s > now_s)
 
 
-def read_books(enroller: Path) -> Books:
+def read_books(enroller: Path) -> RegistryFile:
     """The register file's present contents. Raises `ConfigurationError`."""
     path = enroller / BOOKS
     if not path.exists():
-        return Books()
+        return RegistryFile()
     try:
         return _read(json.loads(read_secret(path, "agentbus identity enroll --realm-dir makes one")))
     except (ValueError, KeyError, TypeError, AttributeError):
         raise ConfigurationError(f"{path} is damaged: put a copy back, as it holds the names of all members") from None
 
 
-def _told(books: Books) -> dict[str, Any]:
+def _told(books: RegistryFile) -> dict[str, Any]:
     return {
         "members": [*map(_told_member, books.members)],
         "former": [*map(_told_member, books.former)],
@@ -139,8 +139,8 @@ def _read_member(told: Mapping[str, Any]) -> Member:
     )
 
 
-def _read(told: Mapping[str, Any]) -> Books:
-    return Books(
+def _read(told: Mapping[str, Any]) -> RegistryFile:
+    return RegistryFile(
         members=tuple(map(_read_member, told["members"])),
         former=tuple(map(_read_member, told.get("former", ()))),
         signed=_bytes(told["signed"]),

@@ -13,7 +13,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 from agentbus.errors import Unauthorized
 from agentbus.security.approvals import Answer, ApprovalsConfig, Outcome, signed_answer, verified_answer
 from agentbus.security.approvals._codec import decode_answer
-from agentbus.security.approvals._machine import Docket
+from agentbus.security.approvals._machine import PendingApprovals
 from agentbus.security.approvals._model import Answered, Asked, Call, Decided, Gone, Refusal, Subject, Tick, Why
 
 from .world import ANNA, MALLORY
@@ -42,7 +42,7 @@ def answered(about: Subject = SUBJECT, *, approved: bool = True, at_us: int = 0,
 
 @pytest.mark.parametrize(("approved", "outcome"), [(True, Outcome.APPROVED), (False, Outcome.REFUSED)])
 def test_an_answer_decides(approved: bool, outcome: Outcome) -> None:
-    docket = Docket(SMALL)
+    docket = PendingApprovals(SMALL)
     assert docket.handle(Asked(call()), 0.0) == []
     assert docket.next_deadline() == 10.0
     (decided,) = docket.handle(answered(approved=approved), 1.0)
@@ -55,7 +55,7 @@ def test_an_answer_decides(approved: bool, outcome: Outcome) -> None:
 
 @pytest.mark.parametrize("name", [field.name for field in fields(Subject) if field.name != "id"])
 def test_each_particular_counts(name: str) -> None:
-    docket = Docket(SMALL)
+    docket = PendingApprovals(SMALL)
     docket.handle(Asked(call()), 0.0)
     other: Any = bytes(31) + b"x" if name == "payload_sha256" else "other"
     (refusal,) = docket.handle(answered(replace(SUBJECT, **{name: other})), 1.0)
@@ -64,7 +64,7 @@ def test_each_particular_counts(name: str) -> None:
 
 
 def test_time_decides_and_a_late_answer_does_not() -> None:
-    docket = Docket(SMALL)
+    docket = PendingApprovals(SMALL)
     docket.handle(Asked(call()), 0.0)
     assert docket.handle(Tick(), 9.9) == []
     (late,) = docket.handle(answered(), 10.0)
@@ -80,14 +80,14 @@ def test_time_decides_and_a_late_answer_does_not() -> None:
 
 def test_clocks_may_differ_a_little() -> None:
     for at_us, counts in ((-1_000_001, False), (-1_000_000, True), (3_000_000, True), (3_000_001, False)):
-        docket = Docket(SMALL)
+        docket = PendingApprovals(SMALL)
         docket.handle(Asked(call()), 0.0)
         (effect,) = docket.handle(answered(at_us=at_us, now_us=2_000_000), 1.0)
         assert isinstance(effect, Decided) is counts, at_us
 
 
 def test_who_waits_no_longer_is_not_asked_for() -> None:
-    docket = Docket(SMALL)
+    docket = PendingApprovals(SMALL)
     (decided,) = docket.handle(Asked(call(until_s=-1.0)), 0.0)
     assert isinstance(decided, Decided)
     assert decided.outcome is Outcome.EXPIRED
@@ -95,7 +95,7 @@ def test_who_waits_no_longer_is_not_asked_for() -> None:
 
 
 def test_it_is_full_for_one_sender_before_it_is_for_all() -> None:
-    docket = Docket(SMALL)
+    docket = PendingApprovals(SMALL)
     for number in range(4):
         effects = docket.handle(Asked(call(replace(SUBJECT, id=str(number)))), 0.0)
         assert bool(effects) is (number == 3)
@@ -103,7 +103,7 @@ def test_it_is_full_for_one_sender_before_it_is_for_all() -> None:
     assert docket.handle(Asked(call(replace(SUBJECT, id="b"), sender="b")), 0.0) == []
     (full,) = docket.handle(Asked(call(replace(SUBJECT, id="c"), sender="c")), 0.0)
     assert full == Refusal(Why.FULL, "5 calls wait for approval already")
-    (same,) = Docket(SMALL).handle(Asked(call()), 0.0) or [None]
+    (same,) = PendingApprovals(SMALL).handle(Asked(call()), 0.0) or [None]
     assert same is None
 
 
@@ -163,7 +163,7 @@ class DocketFuzz(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.docket = Docket(SMALL)
+        self.docket = PendingApprovals(SMALL)
         self.now = 0.0
         self.waiting: dict[str, Call] = {}
         self.ended: set[str] = set()

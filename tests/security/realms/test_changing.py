@@ -163,7 +163,7 @@ async def test_one_server_becomes_three_with_all_its_data(worlds: Worlds) -> Non
         await grow(world.realm, 3, (), int(time.time()))
 
 
-async def _copied(move: growing.Move) -> list[str]:
+async def _copied(move: growing.MigrationPlan) -> list[str]:
     for folder in move.folders:
         (folder / growing.NEW).mkdir()
         (folder / growing.NEW / "data").write_text("copied")

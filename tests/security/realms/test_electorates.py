@@ -19,14 +19,14 @@ from agentbus.errors import Refused, StorageFailed, Unauthorized
 from agentbus.membership import Membership, local
 from agentbus.peers import PeerId
 from agentbus.security import Credentials, Identity, KeyPair, Kind
-from agentbus.security._enrolment_renewal import Showing, join, renewed
+from agentbus.security._enrolment_renewal import NewcomerEvidence, join, renewed
 from agentbus.security.admission import vouch
 from agentbus.security.electorate import EpochSet, signed_epoch_set
 from agentbus.security.electorate._voter_set_follower import epochs_stream, epochs_subject
 from agentbus.security.enroller._codec import encode_application
 from agentbus.security.enroller._one_time_tokens import make_token, read_token
-from agentbus.security.enroller._voter_set_publisher import Publisher
-from agentbus.security.realm._admission_config import Demands
+from agentbus.security.enroller._voter_set_publisher import VoterSetPublisher
+from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._folder import ENROLLER, signing_key
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._registry_file import BOOKS, open_books, read_books
@@ -38,18 +38,18 @@ from .world import World, Worlds
 STREAM, SUBJECT = epochs_stream("plant"), epochs_subject("plant")
 
 
-def vouched(*members: Credentials, valid_s: float = 60.0) -> Callable[[Wanted], Showing]:
+def vouched(*members: Credentials, valid_s: float = 60.0) -> Callable[[Wanted], NewcomerEvidence]:
     """What members' words for an application are."""
 
-    def showing(wanted: Wanted) -> Showing:
+    def showing(wanted: Wanted) -> NewcomerEvidence:
         body = encode_application(wanted, "plant")
-        return Showing(vouchers=tuple(vouch(each.pair, body, time.time() + valid_s) for each in members))
+        return NewcomerEvidence(vouchers=tuple(vouch(each.pair, body, time.time() + valid_s) for each in members))
 
     return showing
 
 
 async def come(
-    world: World, node: str, showing: Callable[[Wanted], Showing], *, valid_s: int = 0, role: str = "agent"
+    world: World, node: str, showing: Callable[[Wanted], NewcomerEvidence], *, valid_s: int = 0, role: str = "agent"
 ) -> Credentials:
     """Enrolled over the bus, as a newcomer is."""
     joiner = Credentials.load(world.realm.joiner)
@@ -59,9 +59,9 @@ async def come(
         return await join(asking, joiner, pair, wanted, showing(wanted), time.time(), valid_s=valid_s)
 
 
-def by_key(world: World) -> Callable[[Wanted], Showing]:
+def by_key(world: World) -> Callable[[Wanted], NewcomerEvidence]:
     secret = (world.realm.enroller / "join.key").read_text().strip()
-    return lambda wanted: Showing(join_key=secret)
+    return lambda wanted: NewcomerEvidence(join_key=secret)
 
 
 def voters(identity: Identity) -> set[str]:
@@ -111,7 +111,7 @@ async def test_a_member_has_the_newest_after_a_renewal_and_a_lost_link(world: Wo
 
 
 async def test_a_probation_ends_on_all_members_alike(worlds: Worlds) -> None:
-    world = worlds(admission=Demands(probation_s=5.0))
+    world = worlds(admission=AdmissionConfig(probation_s=5.0))
     members = [world.identity(name) for name in ("a", "b")]
     async with world.enroller(), Node(identity=members[0]), Node(identity=members[1]):
         held = await come(world, "new", by_key(world))
@@ -134,7 +134,7 @@ async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_sa
 
             async def not_reached(*_: object) -> None: ...
 
-            patched.setattr(Publisher, "publish", not_reached)  # killed between its books and the stream
+            patched.setattr(VoterSetPublisher, "publish", not_reached)  # killed between its books and the stream
             async with world.enroller() as enroller:
                 await until(lambda: enroller._publisher.issues, "it would issue")
                 lost = await come(world, "lost", by_key(world))
@@ -286,7 +286,7 @@ async def test_another_key_of_the_enroller_goes_on_with_the_sets(world: World, k
 
 
 async def test_a_quorum_a_puzzle_and_a_token_let_newcomers_in(worlds: Worlds) -> None:
-    world = worlds(admission=Demands(admit=("quorum:2", "puzzle:8")))
+    world = worlds(admission=AdmissionConfig(admit=("quorum:2", "puzzle:8")))
     desk, eye, hall = (
         world.credentials(name, role, names)
         for name, role, names in (("desk", "operator", ()), ("eye", "observer", ()), ("hall", "agent", ("x",)))
@@ -318,14 +318,14 @@ async def test_a_quorum_a_puzzle_and_a_token_let_newcomers_in(worlds: Worlds) ->
         assert token.public not in (world.realm.enroller / BOOKS).read_text()
         assert json.loads(path.read_text())["token"] not in (world.realm.enroller / BOOKS).read_text()
         assert (says.node, says.names) == ("gate", ("gate-d", "gate-m"))
-        await come(world, "gate", lambda wanted: Showing(token=token))
+        await come(world, "gate", lambda wanted: NewcomerEvidence(token=token))
     async with world.enroller():  # it was used up before it was started again
         with pytest.raises(Refused, match="has been used"):
-            await come(world, "gate-2", lambda wanted: Showing(token=token))
+            await come(world, "gate-2", lambda wanted: NewcomerEvidence(token=token))
 
 
 async def test_a_quota_outlives_its_enroller(worlds: Worlds) -> None:
-    world = worlds(admission=Demands(admit=("quorum:1",), quota="2/3600"))
+    world = worlds(admission=AdmissionConfig(admit=("quorum:1",), quota="2/3600"))
     desk = world.credentials("desk", "operator", ())
     async with world.enroller():
         await come(world, "one", vouched(desk))
@@ -345,7 +345,7 @@ class Everybody:
 async def test_of_a_crowd_beyond_its_sponsors_quota_no_vote_counts(worlds: Worlds) -> None:
     """Four identities for each honest one, enrolled over the bus by one member that has used up its quota, all vote to
     convict an honest node's agent. By the realm's voter sets none of their votes counts; by names they convict."""
-    world = worlds(admission=Demands(admit=("quorum:1",), quota="1/3600:no-vote"))
+    world = worlds(admission=AdmissionConfig(admit=("quorum:1",), quota="1/3600:no-vote"))
     sponsor = world.credentials("sponsor", names=())
     honest, crowd = ["h-0", "h-1"], [f"s-{number}" for number in range(8)]
     verdicts: list[Any] = []
@@ -402,14 +402,14 @@ async def test_a_key_votes_as_its_own_node_only(world: World) -> None:
 
 
 async def test_a_quota_follows_a_sponsor_that_is_enrolled_again_by_hand(worlds: Worlds) -> None:
-    world = worlds(admission=Demands(admit=("quorum:1",), quota="1/86400"))
+    world = worlds(admission=AdmissionConfig(admit=("quorum:1",), quota="1/86400"))
 
     async def ask(sponsor: Credentials, node: str) -> None:
         joiner, pair = Credentials.load(world.realm.joiner), KeyPair.create()
         wanted = Wanted(key=pair.key, node=node, role="agent", names=())
         word = vouch(sponsor.pair, encode_application(wanted, "plant"), time.time() + 600)
         async with Node(identity=Identity(joiner)) as asking:
-            await join(asking, joiner, pair, wanted, Showing(vouchers=(word,)), time.time())
+            await join(asking, joiner, pair, wanted, NewcomerEvidence(vouchers=(word,)), time.time())
 
     async with world.enroller():
         await ask(world.credentials("anna", names=()), "first")

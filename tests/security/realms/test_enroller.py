@@ -36,13 +36,20 @@ from agentbus.security.enroller._codec import (
     encode_request,
     encode_wish,
 )
-from agentbus.security.enroller._decisions import TOKEN, Desk, Standing, StillEnrolled, Terms
+from agentbus.security.enroller._decisions import TOKEN, EnrolmentDecider, EnrolmentTerms, RealmSnapshot, RenewalPolicy
 from agentbus.security.enroller._model import NEWCOMER, RENEWAL, Proofs, Token, Wish
 from agentbus.security.realm import _registry_file as books_module
-from agentbus.security.realm._identity_issuer import MAX_NODE, REENTRY_S, Issued, Wanted, issue, issue_with_reentry
+from agentbus.security.realm._identity_issuer import (
+    MAX_NODE,
+    REENTRY_S,
+    IssuedCredentials,
+    Wanted,
+    issue,
+    issue_with_reentry,
+)
 from agentbus.security.realm._jwt import decode
 from agentbus.security.realm._permissions import ROLES
-from agentbus.security.realm._registry_file import BOOKS, Books, open_books, read_books
+from agentbus.security.realm._registry_file import BOOKS, RegistryFile, open_books, read_books
 
 NOW = 1_000_000
 SECRET = "the-join-key-that-nobody-is-told"
@@ -58,7 +65,7 @@ REALM = RealmFile(
     roles={role: (key.public,) for role, key in KEYS.items()},
     urls=("tls://127.0.0.1:4222",),
 )
-STANDING = Standing(public=REALM, revoked={})
+STANDING = RealmSnapshot(public=REALM, revoked={})
 
 
 def body_of(wish: Wish) -> bytes:
@@ -72,14 +79,16 @@ class Office:
     def __init__(
         self,
         *policies: Admission,
-        terms: Terms | None = None,
+        terms: EnrolmentTerms | None = None,
         jobs: tuple[str, ...] = (),
         members: tuple[Member, ...] = (),
     ) -> None:
         self.standing = STANDING
-        renewal = StillEnrolled(lambda: self.standing.public.issuers, "plant", self._void)
+        renewal = RenewalPolicy(lambda: self.standing.public.issuers, "plant", self._void)
         policy = AllOf(*(policies or (RealmKey(SECRET),)))
-        self.desk = Desk(policy, renewal, KEYS.__getitem__, terms=terms or Terms(jobs=frozenset(jobs)))
+        self.desk = EnrolmentDecider(
+            policy, renewal, KEYS.__getitem__, terms=terms or EnrolmentTerms(jobs=frozenset(jobs))
+        )
         self.register = Register("plant", KEYS["enroller"], members=members, remembered_s=REENTRY_S)
         self.tokens: dict[bytes, Token] = {}
         self.asked = 0
@@ -99,24 +108,32 @@ class Office:
         told = {"realm": "plant", "asked_s": NOW, "valid_s": 0, "nonce": self.asked.to_bytes(16, "big"), **other}
         return Wish(wanted=wanted, **told)
 
-    def decide(self, request: EnrolmentRequest, now_s: float = NOW) -> Issued | Challenge:
+    def decide(self, request: EnrolmentRequest, now_s: float = NOW) -> IssuedCredentials | Challenge:
         return self.desk.decide(decode_request(request), self.standing, self.register, self.tokens, now_s)
 
-    def ask(self, request: EnrolmentRequest, now_s: float = NOW) -> Issued:
+    def ask(self, request: EnrolmentRequest, now_s: float = NOW) -> IssuedCredentials:
         issued = self.decide(request, now_s)
-        assert isinstance(issued, Issued)
+        assert isinstance(issued, IssuedCredentials)
         return issued
 
     def come(self, wish: Wish, proofs: Proofs, pair: KeyPair = PAIR) -> EnrolmentRequest:
         return encode_request(wish, pair, NEWCOMER, encode_proofs(proofs))
 
-    def join(self, pair: KeyPair = PAIR, *, secret: str = SECRET, now_s: float = NOW, **other: Any) -> Issued:
+    def join(
+        self, pair: KeyPair = PAIR, *, secret: str = SECRET, now_s: float = NOW, **other: Any
+    ) -> IssuedCredentials:
         wish = self.wish(pair, **other)
         return self.ask(self.come(wish, Proofs(join=join_proof(secret, body_of(wish))), pair), now_s)
 
     def renew(
-        self, held: Issued, pair: KeyPair = PAIR, *, former: KeyPair | None = None, now_s: float = NOW, **other: Any
-    ) -> Issued:
+        self,
+        held: IssuedCredentials,
+        pair: KeyPair = PAIR,
+        *,
+        former: KeyPair | None = None,
+        now_s: float = NOW,
+        **other: Any,
+    ) -> IssuedCredentials:
         wish = self.wish(pair, asked_s=int(now_s), **other)
         return self.ask(encode_request(wish, pair, RENEWAL, held.enrolment, former), now_s)
 
@@ -275,7 +292,7 @@ def test_not_after_its_end_where_its_name_is_anothers() -> None:
 
 
 def test_an_operator_is_not_enrolled_anew_after_its_end() -> None:
-    office = Office(terms=Terms(roles=("operator",)))
+    office = Office(terms=EnrolmentTerms(roles=("operator",)))
     with pytest.raises(Refused, match="enroll it again by hand"):
         office.renew(office.join(role="operator"), now_s=NOW + 3600, role="operator")
 
@@ -403,7 +420,7 @@ def test_who_is_not_admitted_takes_no_room(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize("broken", ["", "{", "[]", '{"hall": 1}', '{"members": [{}]}', "others may read it"])
 def test_names_are_not_free_because_they_cannot_be_read(tmp_path: Path, broken: str) -> None:
-    assert read_books(tmp_path) == Books()
+    assert read_books(tmp_path) == RegistryFile()
     member = Member(key=PAIR.key, node="hall", role="agent", issued_s=NOW, until_s=NOW + 1)
     with open_books(tmp_path) as books:
         books.members = (member,)
@@ -460,7 +477,7 @@ class Vouched(Office):
     def __init__(self, *more: Admission, votes: int = 4) -> None:
         super().__init__(Quorum(2), *more, members=enrolled(votes=votes))
 
-    def vouched(self, *vouchers: Any, pair: KeyPair = PAIR, now_s: float = NOW, **other: Any) -> Issued:
+    def vouched(self, *vouchers: Any, pair: KeyPair = PAIR, now_s: float = NOW, **other: Any) -> IssuedCredentials:
         wish = self.wish(pair, asked_s=int(now_s), **other)
         return self.ask(self.come(wish, Proofs(vouchers=vouchers), pair), now_s)
 
@@ -595,7 +612,9 @@ class Gate(Office):
         told = {"node": "hall", "role": "agent", "names": ("door",), **facts}
         self.tokens = {TICKET.key: Token(until_s=until_s, **told)}
 
-    def enter(self, pair: KeyPair = PAIR, *, ticket: KeyPair = TICKET, now_s: float = NOW, **other: Any) -> Issued:
+    def enter(
+        self, pair: KeyPair = PAIR, *, ticket: KeyPair = TICKET, now_s: float = NOW, **other: Any
+    ) -> IssuedCredentials:
         wish = self.wish(pair, asked_s=int(now_s), **other)
         shown = (TICKET.key, ticket.sign(TOKEN + body_of(wish)))
         return self.ask(self.come(wish, Proofs(token=shown), pair), now_s)

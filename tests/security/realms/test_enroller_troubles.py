@@ -18,7 +18,7 @@ from agentbus.security.electorate import Member
 from agentbus.security.electorate._codec import MAX_SEATS
 from agentbus.security.enroller import _voter_set_publisher as publishing
 from agentbus.security.enroller._service import Enroller
-from agentbus.security.realm._admission_config import Demands
+from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._folder import ENROLLER
 from agentbus.security.realm._registry_file import open_books
 from agentbus.security.realm._server_updates import push
@@ -119,12 +119,12 @@ async def test_a_revoked_members_word_counts_for_nothing_at_once(
     worlds: Worlds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also at an enroller that issues no sets."""
-    world = worlds(admission=Demands(admit=("quorum:1",)))
+    world = worlds(admission=AdmissionConfig(admit=("quorum:1",)))
     member = world.credentials("member")
 
     async def replaced(*_: object) -> None: ...
 
-    monkeypatch.setattr(publishing.Publisher, "find", replaced)
+    monkeypatch.setattr(publishing.VoterSetPublisher, "find", replaced)
     async with world.enroller() as enroller:
         world.realm.revoke(member.pair.public, int(time.time()))
         with pytest.raises(Refused, match="0 members have signed"):

@@ -18,7 +18,7 @@ from agentbus.security._keys import Kind
 from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest, encode_grant
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._folder import RealmFolder
-from agentbus.security.realm._identity_issuer import Issued, Wanted, issue
+from agentbus.security.realm._identity_issuer import IssuedCredentials, Wanted, issue
 from agentbus.security.realm._jwt import AccountLimits, account_claims, decode, encode
 from agentbus.security.realm._permissions import Layout
 
@@ -93,7 +93,7 @@ async def test_who_has_no_signing_key_leads_nobody_to_other_servers(realm: Realm
 
         def signed_anew(wish: bytes, altered: Grants = altered) -> EnrolmentGrant:
             grant = altered(wish)
-            issued = Issued(jwt=grant.jwt, enrolment=grant.enrolment)
+            issued = IssuedCredentials(jwt=grant.jwt, enrolment=grant.enrolment)
             return encode_grant(issued, RealmFile.of_json(json.loads(grant.realm)), jwt, wish, spy)
 
         for grants in (altered, signed_anew):

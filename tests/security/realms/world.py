@@ -18,7 +18,7 @@ from agentbus import Agent, Context, Node, on
 from agentbus.errors import AgentBusError, NotConnected
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller._service import Enroller
-from agentbus.security.realm._admission_config import Demands
+from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._folder import ENROLLER, RealmFolder
 from agentbus.security.realm._identity_issuer import Wanted
@@ -33,7 +33,9 @@ class World:
         realm: the folder.
     """
 
-    def __init__(self, folder: Path, *, servers: int = 1, admission: Demands | None = None, **layout: Any) -> None:
+    def __init__(
+        self, folder: Path, *, servers: int = 1, admission: AdmissionConfig | None = None, **layout: Any
+    ) -> None:
         self.ports = [free_port() for _ in range(2 * servers)] if servers > 1 else [free_cluster_port()]  # It may grow.
         self.realm: RealmFolder = create(
             folder / "realm",

@@ -13,7 +13,7 @@ from ..._common_options import whole_seconds
 from ..._error_output import UsageError
 
 if TYPE_CHECKING:
-    from agentbus.security.realm._admission_config import Demands
+    from agentbus.security.realm._admission_config import AdmissionConfig
     from agentbus.security.realm._folder import RealmFolder
     from agentbus.security.realm._permissions import Layout
 
@@ -49,7 +49,7 @@ def add_founding(add: Callable[..., Any], *, name: str = "--name") -> None:
 
 
 def _quota(text: str) -> str:
-    """A quota, its period in seconds. `Demands` checks the rest."""
+    """A quota, its period in seconds. `AdmissionConfig` checks the rest."""
     number, _, rest = text.partition("/")
     period, colon, beyond = rest.partition(":")
     return f"{number}/{whole_seconds(period)}{colon}{beyond}" if period[-1:].isalpha() else text
@@ -88,11 +88,13 @@ def layout_of(arguments: Namespace) -> Layout:
     )
 
 
-def demands_of(arguments: Namespace) -> Demands:
-    """The `Demands` that the words say."""
-    from agentbus.security.realm._admission_config import JOIN_KEY, Demands
+def demands_of(arguments: Namespace) -> AdmissionConfig:
+    """The `AdmissionConfig` that the words say."""
+    from agentbus.security.realm._admission_config import JOIN_KEY, AdmissionConfig
 
-    return Demands(admit=tuple(arguments.admit) or (JOIN_KEY,), quota=arguments.quota, probation_s=arguments.probation)
+    return AdmissionConfig(
+        admit=tuple(arguments.admit) or (JOIN_KEY,), quota=arguments.quota, probation_s=arguments.probation
+    )
 
 
 def given(arguments: Namespace) -> list[str]:
