@@ -1,58 +1,63 @@
-"""Types that annotations name, but that a plain node does not import: `late.Deal` is
-`agentbus.bidding._job_results.Deal`.
+"""Typed access from lower layers to names in higher layers.
 
-Validators and containers for dependency injection read type hints at run time. Then, and not before, the module of a
-type is imported.
+`Context`, `Node` and `@rpc` offer sessions, tools, durable turns and locks. The packages that implement these features
+are built on the core, so the core cannot import them. It imports this module instead, which imports each name on first
+use. Type checkers see ordinary imports, and `typing.get_type_hints` can resolve annotations that use these names.
+
+To add a name, list it both in `_EXPORTS` and under `TYPE_CHECKING`. A test compares the two lists.
 """
 
 from __future__ import annotations
 
-# ruff: noqa: PLC0414 # `Deal as Deal` tells checkers that others may import it from here
+from typing import TYPE_CHECKING, Any
 
-TYPE_CHECKING = False  # see `agentbus`
+from ._lazy import lazy_exports
+from .errors import ConfigurationError
+
+# ruff: noqa: PLC0414 # `X as X` marks a re-export for type checkers
+
+_EXPORTS = {
+    # Features of higher layers.
+    "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
+    "agentbus.conversations.tools._remote_tools": ("Wanted", "wanted"),
+    "agentbus.storage.leases._locks": ("RealmLocks",),
+    "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow"),
+    "agentbus.storage.turns._resumable_reply": ("read_on",),
+    # Annotations of the decorators. These modules depend on the decorators' own modules.
+    "agentbus.agents._bidding_policies": ("Strategy",),
+    "agentbus.agents._context": ("Context",),
+    "agentbus.agents._middleware": ("Middleware",),
+    # Annotations of pure modules, which must not import randomness or logging.
+    "random": ("Random",),
+    "structlog.typing": ("FilteringBoundLogger",),
+}
+
 if TYPE_CHECKING:
     from random import Random as Random
 
     from structlog.typing import FilteringBoundLogger as FilteringBoundLogger
 
-    from .agents._bidding_policies import PolicyState as PolicyState
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._context import Context as Context
     from .agents._middleware import Middleware as Middleware
-    from .bidding._award_rules import AwardRule as AwardRule
-    from .bidding._contracts import Contract as Contract
-    from .bidding._job_results import Deal as Deal
-    from .content._service import Content as Content
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
+    from .conversations.sessions import session as session
     from .conversations.tools._remote_tools import Wanted as Wanted
-    from .messaging._dead_letters import DeadLetters as DeadLetters
+    from .conversations.tools._remote_tools import wanted as wanted
+    from .storage.leases._locks import RealmLocks as RealmLocks
+    from .storage.turns._client import DurableRpc as DurableRpc
+    from .storage.turns._client import cancel as cancel
+    from .storage.turns._client import follow as follow
+    from .storage.turns._resumable_reply import read_on as read_on
 else:
-    _MODULES = {
-        "AwardRule": "agentbus.bidding._award_rules",
-        "Content": "agentbus.content._service",
-        "Context": "agentbus.agents._context",
-        "Contract": "agentbus.bidding._contracts",
-        "DeadLetters": "agentbus.messaging._dead_letters",
-        "Deal": "agentbus.bidding._job_results",
-        "FilteringBoundLogger": "structlog.typing",
-        "Middleware": "agentbus.agents._middleware",
-        "Overflow": "agentbus.conversations.sessions",
-        "PolicyState": "agentbus.agents._bidding_policies",
-        "Random": "random",
-        "Session": "agentbus.conversations.sessions",
-        "Strategy": "agentbus.agents._bidding_policies",
-        "Wanted": "agentbus.conversations.tools._remote_tools",
-    }
+    _import = lazy_exports(__name__, _EXPORTS)
 
     def __getattr__(name):
-        if name not in _MODULES:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from importlib import import_module
-
-        from .errors import ConfigurationError
-
         try:
-            return getattr(import_module(_MODULES[name]), name)
-        except ConfigurationError:  # its extra is not installed, so there is nothing of this type
-            return import_module("typing").Any
+            return _import(name)
+        except ConfigurationError:
+            # An extra is missing. Calls must report that, but type hints must stay readable.
+            if name in ("Overflow", "Session", "Wanted"):
+                return Any
+            raise

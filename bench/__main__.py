@@ -29,7 +29,7 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     names = [figure.name for figure in FIGURES]
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=names, metavar="NAME", help=f"some of: {', '.join(names)}")
-    parser.add_argument("--rounds", type=int, help="rounds of each figure; by default 5, imports 11")
+    parser.add_argument("--rounds", type=int, help="rounds of each figure; by default 5")
     parser.add_argument("--quick", action="store_true", help="one round of few messages: whether it works, no numbers")
     parser.add_argument("--json", type=Path, default=RESULTS, metavar="FILE", help=f"by default {RESULTS}")
     parser.add_argument("--check", action="store_true", help="exit with 1 when a bar is missed")

@@ -1,4 +1,4 @@
-"""The names of the front door are imported when they are first used; until then they cost nothing."""
+"""Names that are imported on first use: the exports of `agentbus`, and upward calls from the core."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_all_is_what_there_is_and_what_checkers_see() -> None:
 
 def test_a_late_type_is_the_one_that_checkers_see() -> None:
     told = imported_for_checkers(Path(_late.__file__))
-    assert "Deal" in told
+    assert sorted(told) == sorted(name for names in _late._EXPORTS.values() for name in names)
     for name, module in told.items():
         assert getattr(_late, name) is getattr(importlib.import_module(module, "agentbus"), name)
     with pytest.raises(AttributeError, match="no attribute 'Thermostat'"):
@@ -75,54 +75,14 @@ def test_what_is_not_there_is_named() -> None:
         exec("from agentbus import Thermostat")
 
 
-def test_importing_agentbus_imports_nothing_heavy() -> None:
-    # -S: the environment's own start-up files import what they like.
-    code = "import sys, agentbus; print(*{'asyncio', 'nats', 'google', 'structlog'} & set(sys.modules))"
-    assert python(code, "-S") == "\n"
-
-
-PLAIN = """
-import asyncio, sys
-from google.protobuf.wrappers_pb2 import Int64Value, StringValue
-from agentbus import Agent, Node, on, rpc
-import agentbus.transports.nats._transport
-
-class Hall(Agent):
-    @on(Int64Value)
-    async def hear(self, count, ctx):
-        ctx.log.info("heard", count=count.value)
-
-    @rpc(StringValue, StringValue)
-    async def greet(self, name, ctx):
-        return name
-
-async def main():
-    async with Node("memory://plain", agents=[Hall()]) as node:
-        await node.publish(Int64Value(value=1))
-        print(await node.request(StringValue(value="hello"), StringValue), file=sys.stderr)
-
-asyncio.run(main())
-print(*sys.modules)
+def test_an_upward_call_reports_its_missing_extra() -> None:
+    code = """
+import sys
+sys.modules["pydantic"] = None
+from agentbus import Context, errors
+try:
+    Context.tools(None)
+except errors.ConfigurationError as error:
+    print(error)
 """
-
-
-def test_a_plain_node_imports_only_what_it_uses() -> None:
-    loaded = set(python(PLAIN).split())
-    assert {"agentbus.runtime._request_worker", "nats"} <= loaded
-    others = {
-        "agentbus.agents._bidding_policies",
-        "agentbus.bidding._contract_net",
-        "agentbus.content._service",
-        "agentbus.declared._message",
-        "agentbus.messaging._dead_letters",
-        "agentbus.runtime._approval_worker",
-        "agentbus.runtime._bidder",
-        "agentbus.runtime._executor",
-        "agentbus.runtime._durable_worker",
-        "agentbus.runtime._lifecycle_hooks",
-        "agentbus.runtime._background_tasks",
-        "agentbus.transports.embedded._server",
-        "rich",
-        "structlog",
-    }
-    assert loaded & others == set()
+    assert "agentbus-network[models]" in python(code)

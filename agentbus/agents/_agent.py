@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
-from .. import _late as late
 from ..errors import AgentNotFound, DefinitionError
 from ._behavior_specs import Behaviors, PolicySpec
+from ._bidding_policies import PolicyState
 from ._registration import bring, specs_of, unwrap
 from ._supervision import Supervision
 
@@ -53,7 +53,7 @@ class Agent:
         if "description" not in vars(cls):
             cls.description = (cls.__doc__ or "").strip().partition("\n")[0]
 
-    def policy(self, name: str) -> late.PolicyState:
+    def policy(self, name: str) -> PolicyState:
         """The state of one of this agent's policies, by the method's name. Its weight may be changed while the agent
         runs.
 
@@ -73,16 +73,14 @@ def in_kebab_case(name: str) -> str:
     return _WORD.sub("-", name).replace("_", "-").strip("-").lower()
 
 
-def policy_of(agent: Agent, name: str) -> late.PolicyState:
+def policy_of(agent: Agent, name: str) -> PolicyState:
     """The state of one of the agent's policies. Raises `AgentNotFound`."""
-    states: dict[str, late.PolicyState] = vars(agent).setdefault("__policies__", {})
+    states: dict[str, PolicyState] = vars(agent).setdefault("__policies__", {})
     state = states.get(name)
     if state is None:
         spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == name), None)
         if not isinstance(spec, PolicySpec):
             raise AgentNotFound(f"{type(agent).__name__} has no policy {name!r}: mark the method @cooperative, say")
-        from ._bidding_policies import PolicyState
-
         state = states[name] = PolicyState(spec)
     return state
 

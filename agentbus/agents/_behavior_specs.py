@@ -9,6 +9,7 @@ from typing import Any, Generic, Literal, TypeVar, cast
 from google.protobuf.message import Message
 
 from .. import _late as late
+from .._backoff import backoff_s
 from .._subjects import ALL
 from ..errors import DefinitionError
 from ..limits import Rate
@@ -53,7 +54,7 @@ class Backoff:
 
     def delay_s(self, attempt: int) -> float:
         """Seconds to wait after attempt number `attempt`, from 1."""
-        return min(self.max_s, self.first_s * self.factor ** min(attempt - 1, 64))
+        return backoff_s(min(attempt - 1, 64), self.first_s, self.max_s, factor=self.factor)
 
 
 def wrappers(given: object, where: str) -> tuple[late.Middleware, ...]:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from math import inf, isfinite
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from .._subjects import check_length, check_name
 from .._validation import check_duration
+from ..bidding._award_rules import AwardRule, lowest_bid
 from ..errors import (
     AgentBusError,
     ConfigurationError,
@@ -18,14 +19,11 @@ from ..errors import (
     SubjectError,
     meant,
 )
+from ..messaging._port import Port
+from ..messaging._port_requests import RequestRoute
 from ..messaging._serialization import RequestOptions, full_name, instead, is_message_type
 from ._agent import Agent, default_name
 from ._behavior_specs import Endpoint
-
-if TYPE_CHECKING:
-    from ..bidding._award_rules import AwardRule
-    from ..messaging._port import Port
-    from ..messaging._port_requests import RequestRoute
 
 USUAL_S = 1e8
 """A duration below three years is neither infinite nor a time stamp, so it needs no further check."""
@@ -102,8 +100,6 @@ def check_recipient(to: object, several: str = "") -> None:
 
 def rule_of(award: object) -> AwardRule:
     """The rule, the lowest bid for None. Raises `ConfigurationError` for anything else."""
-    from ..bidding._award_rules import AwardRule, lowest_bid
-
     if award is None:
         return lowest_bid()
     if not isinstance(award, AwardRule):

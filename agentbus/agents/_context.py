@@ -14,8 +14,10 @@ from inspect import isawaitable
 from typing import Any, TypeVar
 
 from .. import _late as late
+from ..bidding._contracts import Contract, Engagement
 from ..bidding._decision_history import Decided
 from ..bidding._job_records import JobRecords
+from ..content._service import Content
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
@@ -23,7 +25,6 @@ from ..observability._active_agents import Activity
 from ..observability._counters import NodeStatistics
 from ..peers import Electorate, PeerView
 from ..transports._interface import Transport
-from ._capabilities import conversations
 from ._host_protocols import AgentView
 from ._requests import Speaker
 
@@ -200,13 +201,11 @@ class Context(Speaker):
         return Delivery(*self._attempt, sequence, opened.number, opened.skipped, opened.late)
 
     @property
-    def contract(self) -> late.Contract | None:
+    def contract(self) -> Contract | None:
         """The award that brought this job; None for a request without a call for proposals."""
         engagement = self._inbound.engagement if self._inbound else None
         if engagement is None:
             return None
-        from ..bidding._contracts import Engagement
-
         return engagement.contract if isinstance(engagement, Engagement) else None
 
     # -- the surroundings ------------------------------------------------------------------------------------------
@@ -251,7 +250,7 @@ class Context(Speaker):
         return self._host.port.bus.hand_sealed_to(take)
 
     @property
-    def content(self) -> late.Content:
+    def content(self) -> Content:
         """Data of any size, addressed by its bytes: see `agentbus.content.Content`."""
         return self._host.content
 
@@ -259,12 +258,12 @@ class Context(Speaker):
         self, name: str, *, limit: int | None = None, overflow: late.Overflow = "summarize"
     ) -> AbstractAsyncContextManager[late.Session]:
         """Continues a conversation of this agent: see `agentbus.conversations.session`."""
-        return conversations().session(self, name, limit=limit, overflow=overflow)
+        return late.session(self, name, limit=limit, overflow=overflow)
 
     def tools(self, wanted: str = "") -> Sequence[late.Wanted]:
         """The tools of other agents whose name, tags or description fit, for ``Model.talk(tools=[...])``. Each turn
         looks for them anew."""
-        return conversations().wanted(self, wanted)
+        return late.wanted(self, wanted)
 
     def statistics(self) -> NodeStatistics:
         """The present counters of the node and all its agents."""

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from ..errors import Closed
-
-if TYPE_CHECKING:
-    from ..messaging._port import Port
+from ..messaging._port import Port
 
 T = TypeVar("T")
 _running_loop = asyncio.events._get_running_loop  # pyright: ignore[reportPrivateUsage]

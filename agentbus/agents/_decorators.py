@@ -34,7 +34,6 @@ from ._behavior_specs import (
     Unsigned,
     wrappers,
 )
-from ._capabilities import turns
 from ._decorator_validation import (
     check_approval,
     check_brackets,
@@ -266,7 +265,7 @@ def rpc(
             durable=bool(durable),
         )
         if durable:
-            return turns().DurableRpc(function, spec, request, reply, durable)
+            return late.DurableRpc(function, spec, request, reply, durable)
         return Rpc(function, spec, request, reply)
 
     return mark

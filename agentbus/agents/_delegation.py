@@ -5,21 +5,21 @@ from __future__ import annotations
 
 from collections.abc import Coroutine
 from math import inf
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from .. import _late as late
 from .._validation import check_duration
+from ..bidding._award_rules import AwardRule
+from ..bidding._buyer import Delegation
+from ..bidding._contract_net import Terms, invalid
 from ..bidding._job_records import WINDOW_S
+from ..bidding._job_results import Deal
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
 from ._call_validation import check_team, is_number, rule_of
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._sender_base import Sender, check_time_left
-
-if TYPE_CHECKING:
-    from ..bidding._buyer import Delegation
 
 R = TypeVar("R", bound=Message)
 
@@ -34,7 +34,7 @@ class DelegationMixin(Sender):
         job: Message,
         result: type[R],
         *,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         value: float | None = None,
         team: str = "",
         deadline_s: float | None = None,
@@ -61,14 +61,14 @@ class DelegationMixin(Sender):
         job: Message,
         result: type[R],
         *,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         value: float | None = None,
         team: str = "",
         deadline_s: float | None = None,
         bid_window_s: float = WINDOW_S,
         patience_s: float | None = None,
         budget: str = "",
-    ) -> late.Deal[R]:
+    ) -> Deal[R]:
         """Offers a job, awards it to the best bid, and returns the `Deal`: the result, the winners and the price.
 
         Args:
@@ -103,7 +103,7 @@ class DelegationMixin(Sender):
         }
         words |= {"bid_window_s": bid_window_s, "patience_s": patience_s}
 
-        def begin() -> Coroutine[Any, Any, late.Deal[R]]:
+        def begin() -> Coroutine[Any, Any, Deal[R]]:
             return self._in_own_time(full_name(job), self._delegation(job, result, **words).run)
 
         return await (in_loop(port, begin) if is_elsewhere(port) else begin())
@@ -113,7 +113,7 @@ class DelegationMixin(Sender):
         job: Message,
         result: type[R],
         *,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         value: float | None = None,
         team: str = "",
         deadline_s: float | None = None,
@@ -124,9 +124,6 @@ class DelegationMixin(Sender):
     ) -> Delegation[R]:
         """A job to delegate: see `negotiate`. With `spoken`, its result comes in parts: the longest time without a
         part, and for all."""
-        from ..bidding._buyer import Delegation
-        from ..bidding._contract_net import Terms, invalid
-
         full_name(job)  # raises DefinitionError
         if not is_message_type(result):
             raise DefinitionError(f"delegate and negotiate take (message, ResultType), not {result!r} for the second")

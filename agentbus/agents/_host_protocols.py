@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
+from ..messaging._inbound_message import Inbound
+
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
@@ -16,7 +18,6 @@ if TYPE_CHECKING:
     from ..content._service import Content
     from ..errors import AgentStopped
     from ..messaging._durable_streams import DurableStreams
-    from ..messaging._inbound_message import Inbound
     from ..messaging._port import Port
     from ..messaging._stream_monitor import StreamMonitor
     from ..observability._active_agents import Activity
@@ -30,8 +31,8 @@ if TYPE_CHECKING:
     from ._bidding_policies import PolicyState
     from ._middleware import Middleware
 
-    Handled = tuple[Inbound, int]
-    """A message that is being handled: its frame, and its index in the frame."""
+Handled = tuple[Inbound, int]
+"""A message that is being handled: its frame, and its index in the frame."""
 
 
 class AgentView(Protocol):

@@ -14,6 +14,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from .._backoff import backoff_s
 from .._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..messaging._serialization import full_name
@@ -72,7 +73,7 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
                 try:
                     return await handler(message, ctx)
                 except AgentBusError as error:
-                    pause = ctx.rng.uniform(0.0, min(max_s, first_s * factor ** (attempt - 1)))
+                    pause = backoff_s(attempt - 1, first_s, max_s, factor=factor, random=ctx.rng.random)
                     remaining = ctx.deadline_s
                     begun = getattr(error, BEGUN, False)
                     if begun or not error.retryable or (remaining is not None and remaining <= pause):

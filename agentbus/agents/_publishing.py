@@ -12,21 +12,19 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial, wraps
 from threading import get_ident
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from .._subjects import check_subject, check_topic
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, SubjectError
 from ..messaging._batching import MESSAGE_BYTES
+from ..messaging._port_durable_events import DurableEventWriter
 from ..messaging._serialization import full_name, serialize
 from ..transports._interface import Stored
 from ._call_validation import check_recipient
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._sender_base import Sender, check_time_left
-
-if TYPE_CHECKING:
-    from ..messaging._port_durable_events import DurableEventWriter
 
 P = TypeVar("P", bound=Callable[..., Coroutine[Any, Any, Any]])
 _DURABLE = {"durable": True}

@@ -30,7 +30,7 @@ _PASSED = (
 
 
 def check_time_left(what: str, remaining_s: float | None, error: type[AgentBusError] = DeadlineExceeded) -> None:
-    """Raises the error if the caller's own request leaves no time for a call. `remaining_s` is as for `explain_deadline`."""
+    """Raises `error` if the request that is being handled has no time left for a call."""
     if remaining_s is not None and remaining_s <= 0:
         raise error(f"{what}: {_PASSED}")
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, Self, Type
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from ..bidding._job_results import Deal
 from ..errors import AgentBusError, Closed, DefinitionError, SchemaMismatch
 from ..messaging._large_receive import read_large
 from ..messaging._port import Port
@@ -24,7 +24,7 @@ from ._sender_base import explain_deadline
 R = TypeVar("R", bound=Message)
 
 Ask = Callable[[ChunkQueue], list[StreamingCall]]
-Delegate = Callable[[], Awaitable[tuple[StreamingCall, "late.Deal[Any]"]]]
+Delegate = Callable[[], Awaitable[tuple[StreamingCall, Deal[Any]]]]
 
 
 class _LargeChunk(NamedTuple):
@@ -57,7 +57,7 @@ class _ReplyStream(Generic[R]):
         self._calls: list[StreamingCall] = []
         self._reading: ChunkQueue | None = None
         self._over = self._broken_off = False
-        self._deal: late.Deal[Any] | None = None
+        self._deal: Deal[Any] | None = None
         self._handed: deque[tuple[ResponderStream | None, R | AgentBusError | None] | AgentBusError] = deque()
 
     async def __aenter__(self) -> Self:
@@ -213,7 +213,7 @@ class Answer(_ReplyStream[R]):
     """
 
     @property
-    def deal(self) -> late.Deal[R] | None:
+    def deal(self) -> Deal[R] | None:
         """With ``award=``, who won the job, and the price; its `result` is the first part. Else None."""
         return self._deal
 

@@ -8,7 +8,8 @@ from typing import Any, TypeVar, overload
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from ..bidding._award_rules import AwardRule
+from ..bidding._job_results import Deal
 from ..errors import ConfigurationError
 from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall
@@ -35,7 +36,7 @@ class StreamMixin(DelegationMixin):
         to: str | None = None,
         idle_s: float | None = None,
         timeout_s: float | None = None,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         budget: str = "",
         **terms: Any,
     ) -> Answer[R]: ...
@@ -48,7 +49,7 @@ class StreamMixin(DelegationMixin):
         to: str | None = None,
         idle_s: float | None = None,
         timeout_s: float | None = None,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         budget: str = "",
         **terms: Any,
     ) -> Answer[R]: ...
@@ -60,7 +61,7 @@ class StreamMixin(DelegationMixin):
         to: str | None = None,
         idle_s: float | None = None,
         timeout_s: float | None = None,
-        award: late.AwardRule | None = None,
+        award: AwardRule | None = None,
         budget: str = "",
         **terms: Any,
     ) -> Answer[Any]:
@@ -94,7 +95,7 @@ class StreamMixin(DelegationMixin):
                 raise ConfigurationError("stream: award= chooses the agent: write it without to=")
             terms.setdefault("deadline_s", timeout_s)
 
-            async def delegated() -> tuple[StreamingCall, late.Deal[Any]]:
+            async def delegated() -> tuple[StreamingCall, Deal[Any]]:
                 spoken = limits[0], self._least(timeout_s, full_name(message))
                 delegation = self._delegation(message, kind, award=award, budget=budget, spoken=spoken, **terms)
                 deal = await self._in_own_time(full_name(message), delegation.run)

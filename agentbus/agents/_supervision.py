@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from .._backoff import backoff_s
 from .._validation import check_duration
 from ..errors import AgentBusError, ConfigurationError
 
@@ -107,4 +108,4 @@ def decide(
         return Stop() if policy.then == "stop" else Escalate()
     if count == 0:
         return Restart(0.0)
-    return Restart(min(policy.max_backoff_s, policy.backoff_s * 2.0 ** (count - 1)))
+    return Restart(backoff_s(count - 1, policy.backoff_s, policy.max_backoff_s))

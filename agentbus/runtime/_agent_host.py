@@ -13,26 +13,27 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..agents._agent import Agent, policy_of
 from ..agents._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
+from ..agents._bidding_policies import PolicyState
+from ..agents._host_protocols import Handled, NodeView
 from ..agents._middleware import Handler, stack
+from ..approvals import ApprovalDesk
+from ..content._service import Content
+from ..messaging._port import Port
+from ..observability._active_agents import Activity
 from ..observability._counters import NodeStatistics
+from ..peers import Electorate, PeerView
+from ._approval_worker import ApprovalWorker
 from ._behavior_worker import BehaviorWorker
 from ._discovery_protocol import describe
+from ._durable_worker import DurableWorker
 from ._event_worker import EventWorker
 from ._executor import ExecutorRegistry
+from ._failure_reports import FailureReporter
 from ._request_worker import RequestWorker
 from ._stream_writer import in_parts
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
-
-    from ..agents._bidding_policies import PolicyState
-    from ..agents._host_protocols import Handled, NodeView
-    from ..approvals import ApprovalDesk
-    from ..content._service import Content
-    from ..messaging._port import Port
-    from ..observability._active_agents import Activity
-    from ..peers import Electorate, PeerView
-    from ._failure_reports import FailureReporter
 
 
 DIGEST_BYTES = 8
@@ -182,13 +183,9 @@ class AgentHost(ABC):
     def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> BehaviorWorker:
         if isinstance(spec, OnSpec):
             if spec.durable:
-                from ._durable_worker import DurableWorker
-
                 return DurableWorker(self, spec, handler)
             return EventWorker(self, spec, handler)
         if spec.approval:
-            from ._approval_worker import ApprovalWorker
-
             return ApprovalWorker(self, spec, handler)
         return RequestWorker(self, spec, handler)
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from .._subjects import check_name
 from ..agents._agent import Agent, default_name, is_hosted
+from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
 from ..limits import Watcher
@@ -18,7 +19,6 @@ from ._duplicate_agents import left_behind
 from ._node_state import nodes
 
 if TYPE_CHECKING:
-    from ..agents._supervision import Supervision
     from ._node import Node
 
 

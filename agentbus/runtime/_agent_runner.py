@@ -13,23 +13,20 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from ..agents._agent import Agent, mark_hosted, renew
+from ..agents._host_protocols import NodeView
 from ..agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, said
+from ..messaging._port import Port
 from ..observability._counters import AgentStatistics, Counters
 from ._agent_host import AgentHost, State, source_of
+from ._background_tasks import BackgroundTask, PeriodicTask
 from ._dispatcher import Dispatcher
 from ._event_worker import EventWorker
 from ._executor import ExecutorRegistry
+from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, let_go, settle
-
-if TYPE_CHECKING:
-    from ..agents._host_protocols import NodeView
-    from ..messaging._port import Port
-    from ._background_tasks import BackgroundTask, PeriodicTask
-    from ._lifecycle_hooks import LifecycleHooks
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler has to end. Stop hooks and lifespans have this time or `drain_s`, the longer one."""
@@ -144,8 +141,6 @@ class AgentRunner(AgentHost):
                     self._bind()
                     step = "on_start"
                 if self.behaviors.has_life:
-                    from ._lifecycle_hooks import LifecycleHooks
-
                     closing_s = max(HOOK_S, self._node.drain_s)
                     self._life = LifecycleHooks(self, self.agent, self._failed_at_last, self._broke, HOOK_S, closing_s)
                     await self._life.begin(self._policy.start_s, clean=rebuild or not first)
@@ -179,15 +174,11 @@ class AgentRunner(AgentHost):
     def _run(self) -> None:
         self._become("running")
         if self.behaviors.every:
-            from ._background_tasks import PeriodicTask
-
             self._tickers = tuple(
                 PeriodicTask(self, spec, getattr(self.agent, spec.name), self.ticks.setdefault(spec.name, Counters()))
                 for spec in self.behaviors.every
             )
         if beside := [spec.name for spec in self.behaviors.lifespans if spec.beside]:
-            from ._background_tasks import BackgroundTask
-
             self._companions = tuple(
                 BackgroundTask(self, name, getattr(self.agent, name), self._returned, self._companion_failed)
                 for name in beside
@@ -217,8 +208,6 @@ class AgentRunner(AgentHost):
 
     def _broke(self, behavior: str, error: Exception) -> None:
         """A lifespan has ended before its agent, which can't go on without what it opened."""
-        from ._lifecycle_hooks import UNCLAIMED_S
-
         loop = self.port.bus.loop
         if self.state == "starting":
             loop.call_later(UNCLAIMED_S, self._broke, behavior, error)

@@ -10,25 +10,22 @@ Invariant: each call held is answered, or its requester has stopped waiting.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING
+
+from google.protobuf.message import Message
 
 from ..agents._behavior_specs import RpcSpec
 from ..agents._host_protocols import AgentView
+from ..agents._middleware import Handler
 from ..approvals import Question, Settle, asks_for
 from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, said
+from ..messaging._accepted_requests import Accepted
+from ..messaging._inbound_message import Inbound
 from ..messaging._port_replies import send_note
 from ..messaging._serialization import Signs, full_name, sender_of
 from ._behavior_worker import answer
 from ._mailbox import part
 from ._request_worker import RequestWorker
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from ..agents._middleware import Handler
-    from ..messaging._accepted_requests import Accepted
-    from ..messaging._inbound_message import Inbound
 
 MAX_BYTES = 256 * 1024
 """Of a request that a person is to approve: it has to be shown whole."""

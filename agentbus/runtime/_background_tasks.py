@@ -6,20 +6,14 @@ import asyncio
 import contextvars
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
+from ..agents._behavior_specs import EverySpec
 from ..agents._context import Context
+from ..agents._host_protocols import AgentView
 from ..errors import said
+from ..observability._counters import Counters
 from ._context_vars import CleanContexts
 from ._task_errors import call
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import EverySpec
-    from ..agents._host_protocols import AgentView
-    from ..observability._counters import Counters
-
-if TYPE_CHECKING:
-    from ..agents._host_protocols import AgentView
 
 
 class BackgroundTask:

@@ -13,10 +13,11 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from ..agents._behavior_specs import PolicySpec
 from ..agents._bidding_policies import Decision, Past
 from ..agents._host_protocols import AgentView
 from ..bidding._codec import AWARD, CANCELLATION, Award, Called, Cancellation, call_of, proposal, rejection_of
@@ -29,9 +30,6 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame, full_name
 from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import PolicySpec
 
 OPEN = 4096
 """Bids that may wait for a decision, and awards that are remembered, for each behavior."""

@@ -12,15 +12,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple, cast, get_type_hints
+from typing import Any, NamedTuple, cast, get_type_hints
 
 from ..errors import AgentBusError
 from ..messaging._cause_history import CauseHistory, Sent, SentAnswer, SentMessage, place_of
-
-if TYPE_CHECKING:
-    from ..messaging._cause_history import CauseHistory
-    from ..transports._interface import Transport
-
+from ..transports._interface import Transport
 
 BATCH = 16
 """Messages that are told, or steps of a search, in one turn: about a millisecond."""

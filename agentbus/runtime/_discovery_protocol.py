@@ -13,15 +13,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .. import __version__
 from .._subjects import Subjects
+from ..agents._behavior_specs import Behaviors, OnSpec
 from ..messaging._serialization import full_name
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import Behaviors, OnSpec
-    from ..observability._counters import AgentStatistics, Counters
+from ..observability._counters import AgentStatistics, Counters
 
 VERBS = ("PING", "INFO", "STATS")
 PREFIX = "$SRV"

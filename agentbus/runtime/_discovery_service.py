@@ -10,26 +10,19 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from .._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
 from ..bidding._decision_history import Decisions, written
 from ..errors import AgentBusError
+from ..messaging._cause_history import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
 from ..peers import Peer, PeerId
+from ..transports._interface import Headers, Subscription, Transport
+from ._agent_runner import AgentRunner
 from ._cause_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
-
-if TYPE_CHECKING:
-    from ..messaging._cause_history import CauseHistory
-    from ..transports._interface import Headers, Subscription, Transport
-    from ._agent_runner import AgentRunner
-
-if TYPE_CHECKING:
-    from ..transports._interface import Transport
-
 
 AT_ONCE = 8
 """Answers in one turn: they take about 1 ms."""

@@ -10,30 +10,30 @@ import asyncio
 from collections.abc import Iterator
 from functools import partial
 from sys import intern
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
 from .._subjects import placed
 from ..agents._behavior_specs import OnSpec, PolicySpec
 from ..agents._host_protocols import AgentView, NodeView
+from ..bidding._codec import CALL, REJECTION
+from ..declared._codec import DescribeTypes, described
 from ..errors import SchemaMismatch
 from ..limits import Buckets, Rate
+from ..messaging._inbound_message import Inbound, Listener
 from ..messaging._port_base import warn_of_default_package
 from ..messaging._serialization import Pace, full_name, parse_json
+from ..transports._interface import Consumption, Subscription
 from ._behavior_worker import BehaviorWorker, answer
+from ._bidder import Bidder
+from ._durable_consumer import DurableConsumer
+from ._durable_worker import DurableWorker
 from ._event_worker import EventWorker
 from ._replica_probe import ReplicaProbe
-
-if TYPE_CHECKING:
-    from ..messaging._inbound_message import Inbound, Listener
-    from ..transports._interface import Consumption, Subscription
-    from ._bidder import Bidder
-    from ._shared_subscriptions import Cancel
+from ._shared_subscriptions import Cancel
 
 PACE: str = Pace.DESCRIPTOR.full_name
-DESCRIBE = "agentbus.wire.v1.DescribeTypes"
-"""The question for message types. `declared._codec` has the type itself, and is imported for the first question."""
+DESCRIBE: str = DescribeTypes.DESCRIPTOR.full_name
 UNKNOWN = Rate(per_s=100.0, burst=100)
 """How many "no such behavior" answers one sender gets, on nodes with `Limits`."""
 
@@ -118,9 +118,6 @@ class Dispatcher:
 
     async def _consume(self, spec: OnSpec) -> None:
         """Begins to hear durable events."""
-        from ._durable_consumer import DurableConsumer
-        from ._durable_worker import DurableWorker
-
         worker = self._host.worker_of(spec)
         assert isinstance(worker, DurableWorker)
         begun = await DurableConsumer(self._host.port.bus, self._realm, spec, self._topic(spec), worker).begin()
@@ -128,9 +125,6 @@ class Dispatcher:
 
     def _bid(self, worker: BehaviorWorker, spec: PolicySpec, name: str) -> None:
         """Begins to hear calls for proposals."""
-        from ..bidding._codec import CALL, REJECTION
-        from ._bidder import Bidder
-
         routes, subjects = self._realm.routes, self._realm.subjects
         bidder = Bidder(self._host, spec, worker.offer)
         self._bidders += (bidder,)
@@ -209,8 +203,6 @@ class Dispatcher:
 
     def _describe(self, inbound: Inbound) -> None:
         """Describes message types: those that are asked for, or all that this agent hears and answers."""
-        from ..declared._codec import DescribeTypes, described
-
         behaviors = self._host.behaviors
         own = [
             *(spec.type for spec in behaviors.on),

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
+from ..agents._agent import Agent
 from ..errors import AgentBusError
 from ..transports._interface import Headers
 
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from ._node import Node
 
 if TYPE_CHECKING:
-    from ..agents._agent import Agent
     from ._node import Node
 
 

@@ -7,23 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
 from .._subjects import type_token
+from ..agents._behavior_specs import OnSpec
 from ..agents._host_protocols import NodeView
 from ..errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
 from ..messaging._attempt_store import AttemptStore
+from ..messaging._bus import Bus
 from ..messaging._dead_letters import REST_TYPE, RETURNED
+from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import OnSpec
-    from ..messaging._bus import Bus
-    from ..messaging._inbound_message import Inbound
-    from ._durable_worker import DurableWorker
+from ._durable_worker import DurableWorker
 
 OPERATOR = "operator"
 

@@ -25,9 +25,12 @@ import contextvars
 from collections.abc import Collection, Coroutine, Hashable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from ..agents._behavior_specs import OnSpec
 from ..agents._context import Context
+from ..agents._host_protocols import AgentView
+from ..agents._middleware import Handler
 from ..errors import (
     AgentBusError,
     ContentFailed,
@@ -37,7 +40,9 @@ from ..errors import (
     StorageFailed,
     Unauthorized,
 )
+from ..messaging._attempt_store import AttemptStore
 from ..messaging._dead_letters import bury
+from ..messaging._inbound_message import Inbound
 from ..messaging._large_receive import LargeJob
 from ..messaging._large_send import SLOWEST
 from ..messaging._retry_policy import Attempts, RetryPolicy
@@ -45,13 +50,6 @@ from ..messaging._serialization import LARGE_TYPE, full_name
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import OnSpec
-    from ..agents._host_protocols import AgentView
-    from ..agents._middleware import Handler
-    from ..messaging._attempt_store import AttemptStore
-    from ..messaging._inbound_message import Inbound
 
 MAX_IN_FLIGHT = 256
 """Jobs a worker holds at most, waiting or running, when its mailbox allows more."""

@@ -23,17 +23,12 @@ from functools import partial
 from math import isclose
 from queue import SimpleQueue
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
+from ..agents._host_protocols import Handled
 from ..errors import Busy, DefinitionError
+from ._worker_process import WorkerProcess, packed
 from ._worker_process_main import Result, result_of
-
-if TYPE_CHECKING:  # few agents need processes
-    from ..agents._host_protocols import Handled
-    from ._worker_process import WorkerProcess
-
-if TYPE_CHECKING:
-    from ._executor import Executor, RunningCall
 
 
 class ExecutorRegistry:
@@ -54,8 +49,6 @@ class ExecutorRegistry:
         """The workplace of the agent of that name."""
         found = self.by_agent.get(agent)
         if found is None:
-            from ._executor import Executor
-
             found = self.by_agent[agent] = Executor(agent, self._bus.loop)
         return found
 
@@ -282,8 +275,6 @@ class Executor:
         if not process:
             self._in_thread(ended, name, lambda: _in_short_turns(context, function, args))
             return _nothing
-        from ._worker_process import WorkerProcess
-
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
             there = WorkerProcess()
@@ -323,8 +314,6 @@ class Executor:
 
 def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], process: bool) -> Result:
     if process:
-        from ._worker_process import packed
-
         try:
             packed(name, function, args)
         except TypeError as error:
@@ -338,8 +327,6 @@ def _in_short_turns(context: Context, function: Callable[..., Any], args: tuple[
 
 
 def _in_process(there: WorkerProcess, name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
-    from ._worker_process import packed
-
     try:
         return there.run(name, packed(name, function, args))
     except Exception as error:

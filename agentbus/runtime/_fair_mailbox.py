@@ -13,14 +13,11 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from ..agents._behavior_specs import MAILBOX_BYTES
+from ..limits import Principal
+from ..messaging._inbound_message import Inbound
 from ._mailbox import Mailbox, Rejected, part
-
-if TYPE_CHECKING:
-    from ..limits import Principal
-    from ..messaging._inbound_message import Inbound
 
 QUANTUM = 16
 """Messages of one frame that are taken in one turn while others wait."""

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from os import PathLike, fspath
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 
+from ..agents._requests import Speaker
 from ..errors import ConfigurationError
-
-if TYPE_CHECKING:
-    from ..agents._requests import Speaker
-    from ..peers import Electorate
-    from ..transports._interface import FrameGuard, Transport
+from ..peers import Electorate
+from ..transports._interface import FrameGuard, Transport
 
 
 class NodeIdentity(Protocol):

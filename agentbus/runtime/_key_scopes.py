@@ -15,16 +15,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from ..agents._capabilities import locks
+from .. import _late as late
 from ..errors import AgentBusError, Busy, said
+from ..messaging._accepted_requests import HandlerTask
+from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import full_name
 from ._behavior_worker import answer
 from ._executor import ExecutorRegistry
 from ._keyed_queue import KeyedQueue, Taken
 
 if TYPE_CHECKING:
-    from ..messaging._accepted_requests import HandlerTask
-    from ..messaging._inbound_message import Inbound
     from ._request_worker import RequestWorker
 
 KeyOf = Callable[["Inbound", int], Hashable | None]
@@ -148,7 +148,7 @@ class RealmKeys(NodeKeys):
     def __init__(self, worker: RequestWorker) -> None:
         super().__init__(worker, self._opened)
         host, spec = worker.host, worker.spec
-        self._locks: Locks = locks().RealmLocks(host.port.bus, host.name, full_name(spec.type))
+        self._locks: Locks = late.RealmLocks(host.port.bus, host.name, full_name(spec.type))
         self._room = asyncio.Semaphore(spec.concurrency + CONTENDED)
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._admitted: dict[Hashable, _AdmittedRequest] = {}

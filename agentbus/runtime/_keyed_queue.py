@@ -14,12 +14,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator
-from typing import TYPE_CHECKING
 
 from ..messaging._inbound_message import Inbound
-
-if TYPE_CHECKING:
-    from ._mailbox import Mailbox
+from ._mailbox import Mailbox
 
 Taken = tuple[Inbound, int]
 """A request: its frame, and its place there."""

@@ -19,16 +19,14 @@ import asyncio
 import contextvars
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from ..agents._agent import Agent
 from ..agents._context import Context
+from ..agents._host_protocols import AgentView
 from ._context_vars import CleanContexts
 from ._executor import ExecutorRegistry
 from ._task_errors import apart, call, failure_of, let_go
-
-if TYPE_CHECKING:
-    from ..agents._agent import Agent
-    from ..agents._host_protocols import AgentView
 
 UNCLAIMED_S = 0.1
 """How long after a cancellation that no lifespan has an answer to supervision is told. When a program ends, all tasks

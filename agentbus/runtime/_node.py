@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import Self, TypeVar
 
 from google.protobuf.message import Message
 
@@ -27,7 +27,6 @@ from .._subjects import Subjects, check_name
 from .._validation import check_duration
 from ..agents._agent import Agent, in_kebab_case
 from ..agents._behavior_specs import wrappers
-from ..agents._capabilities import turns
 from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
 from ..agents._middleware import Middleware
 from ..agents._requests import Speaker
@@ -35,9 +34,11 @@ from ..agents._streamed_replies import Answer
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding._job_records import JobRecords
+from ..content._service import Content
 from ..errors import AgentNotFound, AgentStopped, ConfigurationError
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
+from ..messaging._dead_letters import DeadLetters
 from ..messaging._port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
 from ..observability._active_agents import Activity
@@ -47,14 +48,12 @@ from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
 from ..transports._interface import FrameGuard, LinkState, StreamLimits, Transport
 from ._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents, check_url, plays
+from ._agent_runner import AgentRunner
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
 from ._identity_protocol import NodeIdentity, whose
 from ._node_connection import NodeConnection
 from ._node_state import NodeState, nodes
-
-if TYPE_CHECKING:
-    from ._agent_runner import AgentRunner
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 
@@ -361,10 +360,8 @@ class Node(Speaker):
     # -- asked and told --------------------------------------------------------------------------------------------
 
     @property
-    def dead_letters(self) -> late.DeadLetters:
+    def dead_letters(self) -> DeadLetters:
         """The realm's durable events that were given up: `ls`, `show`, `retry`, `drop`."""
-        from ..messaging._dead_letters import DeadLetters
-
         return DeadLetters(self._port(), self.streams)
 
     def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
@@ -379,7 +376,7 @@ class Node(Speaker):
         Raises:
             TurnNotFound: in the loop: the turn has not begun, or has ended more than an hour ago.
         """
-        return turns().follow(self._port(), turn, reply, after)
+        return late.follow(self._port(), turn, reply, after)
 
     async def cancel(self, turn: str) -> None:
         """Ends a durable turn for good. Its handler is cancelled within two seconds, wherever it runs.
@@ -391,10 +388,10 @@ class Node(Speaker):
             TurnNotFound: it has not begun, or has ended more than an hour ago.
             NoResponders: no node hosts its agent now.
         """
-        await turns().cancel(self, self._port(), turn)
+        await late.cancel(self, self._port(), turn)
 
     @property
-    def content(self) -> late.Content:
+    def content(self) -> Content:
         """Data of any size, addressed by its bytes: see `agentbus.content.Content`."""
         return self.content_door.content(self._port())
 

@@ -14,20 +14,17 @@ from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
-from ..messaging._large_receive import LargeMessageReceiver
-from ..messaging._large_send import LargeMessageSender
 from ..messaging._port import Port
 from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamMonitor
 from ..transports._interface import FrameGuard, StreamLimits, Transport
 from ._context_vars import CleanContexts
 from ._failure_reports import FailureReporter
+from ._identity_protocol import NodeIdentity
 from ._shared_subscriptions import SharedSubscriptions
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
-
-    from ._identity_protocol import NodeIdentity
 
 
 class NodeConnection:
@@ -119,8 +116,7 @@ class NodeConnection:
         answers = identity is None or identity.hears_all
         self.content_door = LazyContentService(bus, self.port, self._content_folder, key_holders, answers=answers)
         carrier = LargeMessageStore(self.port, self.content_door.station, self.streams)
-        bus.departures = LargeMessageSender(carrier, bus.loop)
-        bus.arrivals = LargeMessageReceiver(carrier, self.port)
+        self.port.enable_large_messages(carrier)
         bus.on_lost = self.reporting.lost
 
     async def close(self, *, crash: bool = False) -> None:

@@ -7,16 +7,13 @@ another node hosts the agent. Every role that may host agents may send this requ
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from ..agents._host_protocols import AgentView
 from ..errors import AgentBusError
+from ..messaging._inbound_message import Inbound
 from ..messaging._ping import PingCall
+from ..messaging._request_call import RequestCall
 from ..messaging._serialization import Pace
-
-if TYPE_CHECKING:
-    from ..agents._host_protocols import AgentView
-    from ..messaging._inbound_message import Inbound
-    from ..messaging._request_call import RequestCall
 
 TIMEOUT_S = 30.0
 """Seconds in which another node has to answer."""

@@ -197,7 +197,7 @@ class RequestWorker(BehaviorWorker):
         """Begins with a request: the deadline counts, and its requester can cancel the handler. Returns None if nobody
         waits for the answer any more, which is counted."""
         inbound, index = taken
-        frame, port = inbound.frame, handling.port
+        frame, port = inbound.frame, self.host.port
         asking, pending = frame.asking, port.bus.pending
         ends_s = inbound.received_s
         limit_s = frame.deadlines_ms[index] / 1000 if frame.deadlines_ms else 0.0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from ..agents._agent import Agent
@@ -51,9 +52,23 @@ def run(
     logs.configure()
 
     async def main() -> None:
-        await host(Node(url, realm=realm, name=name, identity=identity, agents=agents))
+        node = Node(url, realm=realm, name=name, identity=identity, agents=agents)
+        options = f" --url {node.transport.url}" if url else ""
+        if identity is not None:
+            options += " --identity FILE"
+        await host(node, partial(_log_agents, node, options))
 
     on_best_loop(main())
+
+
+def _log_agents(node: Node, options: str) -> None:
+    """Logs the name of each agent, with the command that calls its first `@rpc`. `options` ends the command."""
+    for name, runner in node.cells.items():
+        if rpcs := runner.behaviors.rpc:
+            command = node.subjects.command(f"call {name} {rpcs[0].name} JSON")
+            node.log.info("agent ready", agent=name, call=command + options)
+        else:
+            node.log.info("agent ready", agent=name)
 
 
 class LoopRuns(ConfigurationError, RuntimeError):

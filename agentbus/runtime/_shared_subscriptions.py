@@ -11,14 +11,11 @@ answer.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from ..messaging._bus import Bus
+from ..messaging._inbound_message import Inbound, Listener
+from ..transports._interface import Subscription
 from ._mailbox import part
-
-if TYPE_CHECKING:
-    from ..messaging._bus import Bus
-    from ..messaging._inbound_message import Inbound, Listener
-    from ..transports._interface import Subscription
 
 Cancel = Callable[[], None]
 """Ends a subscription; a second call does nothing."""

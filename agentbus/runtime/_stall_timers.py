@@ -8,13 +8,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING
 
+from ..agents._behavior_specs import RpcSpec
+from ..agents._host_protocols import AgentView
 from ._context_vars import CleanContexts
-
-if TYPE_CHECKING:
-    from ..agents._behavior_specs import RpcSpec
-    from ..agents._host_protocols import AgentView
 
 UNREAD_WARNING_S = 30.0
 """Seconds for which a writer is blocked before a warning is logged."""

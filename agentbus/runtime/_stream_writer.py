@@ -13,25 +13,23 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
+from google.protobuf.message import Message
+
+from ..agents._behavior_specs import RpcSpec
 from ..agents._context import Context
+from ..agents._host_protocols import AgentView
 from ..agents._middleware import BEGUN, Handler
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ..messaging._accepted_requests import BEAT_S, HandlerTask
+from ..messaging._inbound_message import Inbound
 from ..messaging._large_send import MOST
 from ..messaging._serialization import LastPart, full_name, serialize
 from ..messaging._stream_reader import cost
 from ._behavior_worker import SLICE_S, answer
 from ._generators import drive
 from ._stall_timers import UnreadTimer
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from ..agents._behavior_specs import RpcSpec
-    from ..agents._host_protocols import AgentView
-    from ..messaging._inbound_message import Inbound
 
 PLAIN_PER_S = 1000.0
 """What parts to a client that does not use agentbus may cost a second."""

@@ -13,26 +13,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import NamedTuple, Self
 
+from google.protobuf.message import Message
+
+from ..agents._behavior_specs import PolicySpec
+from ..agents._bidding_policies import Decision
+from ..agents._host_protocols import AgentView
 from ..bidding._award_rules import lowest_bid
 from ..bidding._buyer import Delegation
 from ..bidding._codec import subcontracted
 from ..bidding._contract_net import Terms, invalid
+from ..bidding._contracts import Engagement
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import WINDOW_S, JobRecords
+from ..bidding._job_results import Deal
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
+from ..messaging._inbound_message import Inbound
 from ._behavior_worker import answer
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from ..agents._behavior_specs import PolicySpec
-    from ..agents._bidding_policies import Decision
-    from ..agents._host_protocols import AgentView
-    from ..bidding._contracts import Engagement
-    from ..bidding._job_results import Deal
-    from ..messaging._inbound_message import Inbound
 
 WAITING = 1024
 """Jobs that may wait to be offered again."""

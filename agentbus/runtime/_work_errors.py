@@ -63,7 +63,7 @@ class _Portable:
 def _pickles_itself(error: BaseException) -> bool:
     """Whether the class has a `__reduce__` of its own that works."""
     owner = next(base for base in type(error).__mro__ if "__reduce__" in vars(base))
-    with suppress(Exception):
+    with suppress(Exception):  # pickling runs the class's own code, which may raise anything
         return owner.__module__ != "builtins" and type(pickle.loads(dumps(error))) is type(error)
     return False
 

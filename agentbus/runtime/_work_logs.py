@@ -48,6 +48,7 @@ def log_settings() -> LogSettings:
 
 def replay(payload: bytes) -> None:
     """Logs an entry that a process has sent. An entry that cannot be logged does not fail the function."""
+    # Unpickling, log handlers and processors all run the program's own code, which may raise anything.
     with suppress(Exception):
         structlog_call, values = pickle.loads(payload)
         if structlog_call is not None:

@@ -119,7 +119,7 @@ def _packed(error: BaseException) -> bytes:
     """The pickled result of a function that failed. A `RuntimeError` replaces an error that cannot be rebuilt."""
     from agentbus.runtime._work_errors import dumps, portable
 
-    with suppress(Exception):
+    with suppress(Exception):  # pickling runs the class's own code, which may raise anything
         payload = dumps((None, portable(error)))
         pickle.loads(payload)
         return payload
