@@ -28,10 +28,10 @@ from rich.table import Table
 
 from agentbus.demos._child_processes import MemberFailed
 from agentbus.demos._runner import SilentScreen, Stalled
-from agentbus.demos.selfhealing._fault_outcomes import Outcome
-from agentbus.demos.selfhealing._plan import Lie, Plan
+from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
+from agentbus.demos.selfhealing._plan import HealingPlan, Lie
 from agentbus.demos.selfhealing._runner import perform
-from agentbus.demos.selfhealing._summary import Verdict
+from agentbus.demos.selfhealing._summary import HealingResult
 from agentbus.demos.shuttle._telemetry import load
 from agentbus.observability._log_setup import configure
 
@@ -132,10 +132,10 @@ class Result:
     detect: Spread | None
     recover: Spread | None
     convict: Spread | None
-    verdict: Verdict
+    verdict: HealingResult
 
     @classmethod
-    def of(cls, arm: Arm, verdict: Verdict) -> Result:
+    def of(cls, arm: Arm, verdict: HealingResult) -> Result:
         """Of a run."""
         outcomes = verdict.outcomes
         lies = arm.kind == "lie"
@@ -204,7 +204,7 @@ class Result:
         }
 
 
-def measure(arm: Arm, plan: Plan, faults: int) -> Result:
+def measure(arm: Arm, plan: HealingPlan, faults: int) -> Result:
     """Runs an arm. Raises what `perform` does."""
     folder = Path(tempfile.mkdtemp(prefix="agentbus-healing-")).resolve()
     wanted = replace(plan, faults=(arm.kind,) * faults, lie=arm.lie, liars=arm.liars)
@@ -288,7 +288,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the run in order, and its processes with it
     console = Console(width=None if sys.stdout.isatty() else 220)
     telemetry = load(None, limit=RECORDS)
-    plan = Plan(
+    plan = HealingPlan(
         records=telemetry.records,
         source=telemetry.source,
         seed=asked.seed,
@@ -320,7 +320,7 @@ def _write(path: Path | None, about: Mapping[str, Any], results: Sequence[Result
         path.write_text(text + "\n", "utf-8")
 
 
-def _spread(outcomes: Sequence[Outcome], name: str) -> Spread | None:
+def _spread(outcomes: Sequence[FaultOutcome], name: str) -> Spread | None:
     return Spread.of([at_s for outcome in outcomes if (at_s := getattr(outcome, name)) is not None])
 
 

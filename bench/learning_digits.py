@@ -17,7 +17,7 @@ import numpy as np
 from agentbus import Node
 from agentbus.demos.learn import _digits as digits
 from agentbus.learning import Federation, mean, multi_krum
-from agentbus.learning._aggregation_rules import Rule
+from agentbus.learning._aggregation_rules import AggregationRule
 
 from .broker import nats_server
 from .processes import ROOT, Child, child
@@ -51,7 +51,7 @@ async def learners(side: str, url: str, **options: Any) -> AsyncGenerator[list[C
 
 
 async def federated(
-    rounds: int, kind: str = "f4", rule: Rule | None = None, **options: Any
+    rounds: int, kind: str = "f4", rule: AggregationRule | None = None, **options: Any
 ) -> tuple[Model, list[float]]:
     """The weights after some rounds, and when each round was over."""
     times: list[float] = []

@@ -33,7 +33,7 @@ TAIL = 1500
 """Characters of a log to show."""
 
 Command = Callable[[str], Sequence[str]]
-Hearer = Callable[[str, Mapping[str, Any]], None]
+EventCallback = Callable[[str, Mapping[str, Any]], None]
 """Called with a child's name and what it told. The crew itself tells ``{"word": "started", "process": ...}`` and
 ``{"word": "ended", "status": ...}``."""
 
@@ -42,7 +42,7 @@ class MemberFailed(RuntimeError):
     """A process does not stay up. Says which, and how its log ends."""
 
 
-class Crew:
+class ChildProcesses:
     """The processes of one run. An async context manager: ends them all.
 
     Args:
@@ -55,7 +55,9 @@ class Crew:
         failed: done, with `MemberFailed`, when one is given up.
     """
 
-    def __init__(self, command: Command, folder: Path, hear: Hearer, *, restart_s: float | None = RESTART_S) -> None:
+    def __init__(
+        self, command: Command, folder: Path, hear: EventCallback, *, restart_s: float | None = RESTART_S
+    ) -> None:
         self._command = command
         self._folder = folder
         self._hear = hear
@@ -205,7 +207,7 @@ RESTARTED = 3
 """The exit status of one that took longer."""
 
 
-class Parent:
+class ParentPipe:
     """The demo, as one of its processes sees it.
 
     Args:

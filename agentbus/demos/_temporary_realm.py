@@ -25,7 +25,7 @@ from agentbus.testing._cluster import free_ports
 VALID_S = 3600
 
 
-class Secured:
+class TemporaryRealm:
     """A realm that is served.
 
     Args:
@@ -49,7 +49,7 @@ class Secured:
 @asynccontextmanager
 async def secured(
     folder: Path, layout: Layout, *, streams: StreamLimits | None = None, servers: int = 1
-) -> AsyncGenerator[Secured]:
+) -> AsyncGenerator[TemporaryRealm]:
     """A realm in that folder, and its servers and enroller, for as long as the context is open.
 
     Args:
@@ -68,4 +68,4 @@ async def secured(
         RealmCluster(made) as cluster,
         Node(identity=enroller, agents={"enroller": Enroller(made.enroller, streams=streams)}),
     ):
-        yield Secured(made, cluster)
+        yield TemporaryRealm(made, cluster)

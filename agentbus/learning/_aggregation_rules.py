@@ -16,7 +16,7 @@ import numpy as np
 
 from .._validation import count, number, shown
 from ..errors import ConfigurationError
-from ._layout import Layout
+from ._layout import ModelLayout
 from ._weights import Array, Vector
 
 CACHED = 1 << 17
@@ -41,7 +41,7 @@ class Combined(NamedTuple):
     refused: Mapping[int, str] = MappingProxyType({})
 
 
-class Rule(Protocol):
+class AggregationRule(Protocol):
     """Combines the updates of a round."""
 
     @property
@@ -60,7 +60,7 @@ class Rule(Protocol):
         ...
 
 
-def mean() -> Rule:
+def mean() -> AggregationRule:
     """The mean, weighted by samples; in float64, and summed in the order given. One poisoner can make it anything.
 
     McMahan et al. 2017, "Communication-Efficient Learning of Deep Networks from Decentralized Data" (FedAvg).
@@ -68,7 +68,7 @@ def mean() -> Rule:
     return _Mean()
 
 
-def median() -> Rule:
+def median() -> AggregationRule:
     """The median of each weight. Withstands poisoners that are fewer than half of the learners.
 
     Yin et al. 2018, "Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates".
@@ -76,7 +76,7 @@ def median() -> Rule:
     return _TrimmedMean(0.5)
 
 
-def trimmed_mean(share: float) -> Rule:
+def trimmed_mean(share: float) -> AggregationRule:
     """The mean of each weight without its lowest and its highest values. Withstands this share of poisoners.
 
     Yin et al. 2018, as `median`.
@@ -94,7 +94,7 @@ def trimmed_mean(share: float) -> Rule:
     return _TrimmedMean(share)
 
 
-def multi_krum(faulty: int) -> Rule:
+def multi_krum(faulty: int) -> AggregationRule:
     """The mean of the updates that are closest to their neighbours; it always leaves out `faulty` of them.
 
     Blanchard et al. 2017, "Machine Learning with Adversaries: Byzantine Tolerant Gradient Descent". It needs
@@ -115,7 +115,7 @@ def multi_krum(faulty: int) -> Rule:
     return _MultiKrum(faulty)
 
 
-def clipped(norm: float) -> Rule:
+def clipped(norm: float) -> AggregationRule:
     """The mean after each learner's change was shortened to `norm`, so that none can move the weights further.
 
     Sun et al. 2019, "Can You Really Backdoor Federated Learning?"
@@ -132,7 +132,9 @@ def clipped(norm: float) -> Rule:
     return _Clipped(norm)
 
 
-def combine(rule: Rule, updates: Sequence[Vector], samples: Sequence[int], at: Vector, layout: Layout) -> Combined:
+def combine(
+    rule: AggregationRule, updates: Sequence[Vector], samples: Sequence[int], at: Vector, layout: ModelLayout
+) -> Combined:
     """Apply a rule to vectors that may also hold statistics and counters.
 
     `mean` averages all numbers. The other built-in rules judge only the trained numbers, and the other numbers become

@@ -25,7 +25,7 @@ from ..wire.v1.learning_pb2 import (
     PrivacyOffer,
 )
 from ._weights import Array, Bytes, Form, Forms, Weights, forms, unpack
-from .privacy._policy import Offer
+from .privacy._policy import OfferedPrivacy
 
 __all__ = [
     "DESCRIBE",
@@ -53,14 +53,14 @@ FIT, EVALUATE, HIDE = LEARN_KIND_FIT, LEARN_KIND_EVALUATE, LEARN_KIND_HIDE
 PREPARE, DESCRIBE, RECALL = LEARN_KIND_PREPARE, LEARN_KIND_DESCRIBE, LEARN_KIND_RECALL
 
 
-def from_offer(offer: Offer) -> PrivacyOffer:
+def from_offer(offer: OfferedPrivacy) -> PrivacyOffer:
     """Encode the privacy that a coordinator offers."""
     return PrivacyOffer(scheme=offer.scheme, threshold=offer.threshold, sigma=offer.sigma, clip=offer.clip)
 
 
-def to_offer(message: PrivacyOffer) -> Offer:
+def to_offer(message: PrivacyOffer) -> OfferedPrivacy:
     """Decode the privacy that a coordinator offers."""
-    return Offer(message.scheme, message.threshold, message.sigma, message.clip)
+    return OfferedPrivacy(message.scheme, message.threshold, message.sigma, message.clip)
 
 
 def from_weights(weights: Weights) -> ModelWeights:

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from .._validation import number, shown
 from ..errors import ConfigurationError
-from ._layout import Layout
+from ._layout import ModelLayout
 from ._weights import Vector
 
 BLOCK = 1024
@@ -83,7 +83,7 @@ def compression(spec: str) -> Compression:
     return eight_bit() if found[1] else _TopK.read(found[2])
 
 
-def for_layout(inner: Compression, layout: Layout) -> Compression:
+def for_layout(inner: Compression, layout: ModelLayout) -> Compression:
     """Return a compression that applies `inner` to the trained numbers, and sends the other numbers exactly."""
     return inner if layout.trained is None else _TrainedOnly(inner, layout.trained)
 

@@ -17,30 +17,30 @@ from .._validation import count as whole_number
 from ..errors import AgentBusError, ConfigurationError, Conflict
 from ..faults import LEFT_OUT, Fault
 from ..runtime._node import Node
-from ._aggregation_rules import SPARE, Rule, mean
+from ._aggregation_rules import SPARE, AggregationRule, mean
 from ._codec import LearnerHere, LearnRequest, from_offer, from_plan
 from ._compression import Compression
-from ._identity import Identity, setting
-from ._layout import Layout, check_finite
-from ._learner_discovery import Roster
-from ._learner_requests import Asker, Terms
+from ._identity import RunIdentity, setting
+from ._layout import ModelLayout, check_finite
+from ._learner_discovery import LearnerDiscovery
+from ._learner_requests import LearnerClient, RoundLimits
 from ._model import COUNTED, DIED, LATE, REFUSED, Done, Evaluated
 from ._participants import Participants, Settings
-from ._resuming import Checkpoints
+from ._resuming import RunCheckpoints
 from ._saved_runs import described
 from ._server_optimizers import ServerRule, optimize
-from ._training import Model, Stage, Training
-from ._update_collection import Collected, Collecting, Hidden, Open
+from ._training import GlobalModel, Stage, TrainingState
+from ._update_collection import PlainCollector, RoundResult, SecureCollector, UpdateCollector
 from ._weights import Array, Weights, arrays
 from .privacy._noise import Noise
-from .privacy._policy import Policy, Privacy
-from .standby import Post
+from .privacy._policy import Privacy, PrivacyPolicy
+from .standby import CoordinatorFailover
 
 ROUNDS = 5
 """Rounds in a row after which a learner is reported."""
 
 
-class Reports:
+class ExclusionReporter:
     """How often each learner of a federation was left out in a row."""
 
     def __init__(self, federation: str) -> None:
@@ -111,7 +111,7 @@ class Federation:
         sample: float = 1.0,
         grace_s: float = 1.0,
         deadline_s: float = 60.0,
-        rule: Rule | None = None,
+        rule: AggregationRule | None = None,
         server: ServerRule | None = None,
         compress: Compression | None = None,
         privacy: Privacy | None = None,
@@ -124,15 +124,15 @@ class Federation:
         _check(enough, sample, grace_s, deadline_s)
         if isinstance(rule, Noise) and privacy is None:
             rule, privacy = None, rule
-        policy = Policy.of(privacy, "privacy")
+        policy = PrivacyPolicy.of(privacy, "privacy")
         _check_combination(policy, rule, compress)
-        layout = Layout.of(start, local_statistics=policy.noise is not None)
+        layout = ModelLayout.of(start, local_statistics=policy.noise is not None)
         if policy.noise is not None and not layout.shared and not layout.frozen:
             raise ConfigurationError(
                 "start has no trained array that noise could be added to, because integer arrays are counters. "
                 "Convert the arrays that the learners train to floating-point numbers."
             )
-        terms = Terms(enough, grace_s, deadline_s)
+        terms = RoundLimits(enough, grace_s, deadline_s)
         self._settings = Settings(name=self.name, terms=terms, sample=sample, policy=policy)
         self._rule = rule or mean()
         self._server = server
@@ -142,12 +142,12 @@ class Federation:
         self._noised = 0  # the number of models that the generator of the noise has been used for
         identity = {"rule": setting(self._rule), "server": setting(server), "sample": repr(float(sample))}
         identity["privacy"] = str(policy)
-        self._training = Training(self.name, weights, layout, identity, noisy=policy.noise is not None)
+        self._training = TrainingState(self.name, weights, layout, identity, noisy=policy.noise is not None)
         self._plan = "{}"
         self._saved_run = 0
-        self._reports = Reports(self.name)
+        self._reports = ExclusionReporter(self.name)
         self._unevaluated: set[str] = set()
-        self._post = Post(node, self.name)
+        self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
 
     @property
@@ -208,11 +208,11 @@ class Federation:
         training = self._training
         stage = training.next_stage(text, count)
         post = self._post = self._post.again()
-        async with post, Roster(self._node, self.name) as roster:
+        async with post, LearnerDiscovery(self._node, self.name) as roster:
             if self._restart:
                 await self._give_up(post)
             log = self._node.log.bind(federation=self.name)
-            checkpoints = Checkpoints(training, stage, post, partial(self._recall, roster), log, self._new_id())
+            checkpoints = RunCheckpoints(training, stage, post, partial(self._recall, roster), log, self._new_id())
             while True:
                 with suppress(Conflict):  # this coordinator was silent for too long, and another one has taken over
                     if not await checkpoints.resume():
@@ -248,7 +248,7 @@ class Federation:
             ConfigurationError: no learner has an `evaluate` method.
         """
         text = from_plan(plan) if plan else self._plan
-        async with Roster(self._node, self.name) as roster:
+        async with LearnerDiscovery(self._node, self.name) as roster:
             with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
                 await learners.introduce(self._training.model)
                 found = await self._evaluate(learners)
@@ -265,7 +265,7 @@ class Federation:
         name = f"federation {self.name} {self._ids} {asyncio.get_running_loop().time()}"
         return self._node.make_rng(name).getrandbits(63) + 1
 
-    async def _give_up(self, post: Post) -> None:
+    async def _give_up(self, post: CoordinatorFailover) -> None:
         record, self._restart = await post.give_up(), False
         if record is not None and (record.account is not None or not record.finished):
             old = described(self.name, record)
@@ -278,7 +278,9 @@ class Federation:
             )
 
     @contextmanager
-    def _connected(self, roster: Roster, plan: str, identity: Identity, saved_run: int) -> Generator[Participants]:
+    def _connected(
+        self, roster: LearnerDiscovery, plan: str, identity: RunIdentity, saved_run: int
+    ) -> Generator[Participants]:
         """Provide the learners, and withdraw the weights that were offered to them at the end."""
         about = LearnRequest(
             federation=self.name,
@@ -289,21 +291,29 @@ class Federation:
             compression=self._collecting().compression,
             offer=from_offer(self._settings.policy.offer),
         )
-        asker = Asker(self._node, about)
+        asker = LearnerClient(self._node, about)
         try:
             yield Participants(self._settings, roster, asker)
         finally:
             asker.close()
 
-    async def _recall(self, roster: Roster, identity: Identity, saved_run: int) -> tuple[int, list[Array]] | None:
+    async def _recall(
+        self, roster: LearnerDiscovery, identity: RunIdentity, saved_run: int
+    ) -> tuple[int, list[Array]] | None:
         with self._connected(roster, "", identity, saved_run) as learners:
             return await learners.recall(identity.layout)
 
-    def _collecting(self) -> Collecting:
+    def _collecting(self) -> UpdateCollector:
         scheme = self._settings.policy.scheme
-        return Open(self._noise or self._rule, self._compress) if scheme is None else Hidden(scheme, self._noise)
+        return (
+            PlainCollector(self._noise or self._rule, self._compress)
+            if scheme is None
+            else SecureCollector(scheme, self._noise)
+        )
 
-    async def _round(self, stage: Stage, learners: Participants, checkpoints: Checkpoints, rng: random.Random) -> Done:
+    async def _round(
+        self, stage: Stage, learners: Participants, checkpoints: RunCheckpoints, rng: random.Random
+    ) -> Done:
         training, account, settings = self._training, self._training.account, self._settings
         number, divisor = training.model.number + 1, 0
         if account is not None and self._noise is not None:
@@ -327,16 +337,16 @@ class Federation:
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)
 
-    def _stepped(self, model: Model, found: Collected) -> Model:
+    def _stepped(self, model: GlobalModel, found: RoundResult) -> GlobalModel:
         """Return the model after a round."""
         new, state, layout = found.vector, model.server, model.layout
         assert new is not None
         if self._server is not None:
             new, state = optimize(self._server, layout.vector(model.weights), new, state, layout)
         number = model.number + 1
-        return Model(number, layout.model(new, model.weights), state, model.identity.after_round(number))
+        return GlobalModel(number, layout.model(new, model.weights), state, model.identity.after_round(number))
 
-    def _thaw(self, learners: Participants, places: Collection[int]) -> Model:
+    def _thaw(self, learners: Participants, places: Collection[int]) -> GlobalModel:
         layout = self._training.model.layout
         self._node.log.warning(
             "fit has changed frozen arrays, which count as trained from now on",
@@ -358,7 +368,7 @@ class Federation:
         return found
 
 
-def _check_combination(policy: Policy, rule: Rule | None, compress: Compression | None) -> None:
+def _check_combination(policy: PrivacyPolicy, rule: AggregationRule | None, compress: Compression | None) -> None:
     if policy.noise is not None and rule is not None:
         raise ConfigurationError(f"rule={rule!r} and privacy={policy} both combine the updates: choose one")
     if policy.scheme is not None and rule is not None and rule.single:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from ._layout import Layout
+from ._layout import ModelLayout
 from ._weights import Forms
 
 CALLS_KEPT = 1000
@@ -25,7 +25,7 @@ LONGEST_PLAN = 1000
 """The number of characters above which a plan is recorded only as a hash."""
 
 
-class Call(NamedTuple):
+class RoundsCall(NamedTuple):
     """One call of `Federation.rounds`.
 
     Attributes:
@@ -39,14 +39,14 @@ class Call(NamedTuple):
     rounds: int = 0
 
     @classmethod
-    def of(cls, plan: str) -> Call:
+    def of(cls, plan: str) -> RoundsCall:
         """Describe a new call with this plan, which is a JSON object."""
         canonical = json.dumps(json.loads(plan, parse_float=_number), sort_keys=True)
         return cls(sha256(canonical.encode()).digest()[:8], canonical if len(canonical) <= LONGEST_PLAN else "")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Identity:
+class RunIdentity:
     """The program that a run belongs to, and how far that program has come.
 
     Attributes:
@@ -63,20 +63,20 @@ class Identity:
 
     training: int = 0
     start_hash: bytes
-    start_layout: Layout
+    start_layout: ModelLayout
     settings: Mapping[str, str]
-    calls: tuple[Call, ...] = ()
+    calls: tuple[RoundsCall, ...] = ()
     call_count: int = 0
-    layout: Layout
+    layout: ModelLayout
     frozen_hash: bytes = b""
     rounds: int = 0
 
-    def call(self, index: int) -> Call | None:
+    def call(self, index: int) -> RoundsCall | None:
         """Return the call with this index, counted from 0, if it is recorded."""
         place = index - (self.call_count - len(self.calls))
         return self.calls[place] if 0 <= place < len(self.calls) else None
 
-    def with_call(self, index: int, call: Call) -> Identity:
+    def with_call(self, index: int, call: RoundsCall) -> RunIdentity:
         """Return an identity whose last call is `call`, at this index."""
         earlier = self.calls[: max(0, len(self.calls) - max(0, self.call_count - index))]
         calls = [*earlier, call][-CALLS_KEPT:]
@@ -84,7 +84,7 @@ class Identity:
             calls[-PLANS_KEPT - 1] = calls[-PLANS_KEPT - 1]._replace(plan="")
         return replace(self, calls=tuple(calls), call_count=index + 1)
 
-    def after_round(self, number: int) -> Identity:
+    def after_round(self, number: int) -> RunIdentity:
         """Return the identity after the last call has completed the round with this number."""
         return replace(self, calls=(*self.calls[:-1], self.calls[-1]._replace(rounds=number)), rounds=self.rounds + 1)
 
@@ -96,7 +96,7 @@ def setting(value: object) -> str:
     return str(getattr(value, "__name__", type(value).__name__))
 
 
-def setting_differences(saved: Identity, own: Identity) -> Iterator[str]:
+def setting_differences(saved: RunIdentity, own: RunIdentity) -> Iterator[str]:
     """Describe how the settings and the model of a program differ from a saved run. Start values are not compared."""
     for name, value in own.settings.items():
         if (before := saved.settings.get(name)) != value:
@@ -128,7 +128,7 @@ def shape_difference(saved: Forms, own: Forms) -> str:
     return ""
 
 
-def plan_difference(saved: Call, own: Call) -> str:
+def plan_difference(saved: RoundsCall, own: RoundsCall) -> str:
     """Describe how two plans differ, or return an empty string."""
     if saved.plan_hash == own.plan_hash:
         return ""

@@ -2,8 +2,8 @@
 
 A model is more than its trained parameters. An optimizer that extrapolates a running variance makes it negative, a
 batch counter uses up a clipping norm, and a frozen backbone is thousands of times larger than its LoRA adapter.
-`NamedWeights` therefore carries a name and a kind for each array, and `Layout` is the same description without the
-numbers. Coordinators, learners and gossip peers use a `Layout` to convert between a model and its shared vector.
+`NamedWeights` therefore carries a name and a kind for each array, and `ModelLayout` is the same description without the
+numbers. Coordinators, learners and gossip peers use a `ModelLayout` to convert between a model and its shared vector.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ WRAPPERS = re.compile(r"^(module\.|_orig_mod\.)+|(?<=\.)_orig_mod\.")
 """The prefixes that `DataParallel` and `torch.compile` add to the names of a module."""
 
 
-class Kind(StrEnum):
+class ArrayKind(StrEnum):
     """How federated learning treats an array."""
 
     TRAINED = "trained"
@@ -71,20 +71,22 @@ class NamedWeights(list[Array]):
         if not isinstance(named, Mapping) or not all(isinstance(name, str) for name in named):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise ConfigurationError("NamedWeights needs a name for each array. Pass a dictionary with string keys.")
         super().__init__(arrays(list(named.values()), "NamedWeights"))
-        given = _given_kinds(named, {Kind.STATISTIC: statistics, Kind.COUNTER: counters, Kind.FROZEN: frozen})
+        given = _given_kinds(
+            named, {ArrayKind.STATISTIC: statistics, ArrayKind.COUNTER: counters, ArrayKind.FROZEN: frozen}
+        )
         self.names: tuple[str, ...] = tuple(named)
-        self.kinds: tuple[Kind, ...] = tuple(
+        self.kinds: tuple[ArrayKind, ...] = tuple(
             given.get(name) or _default_kind(form) for name, form in zip(named, forms(self), strict=True)
         )
         self._shapes = [each.shape for each in self]
 
     def copy(self) -> list[Array]:
         """Return a shallow copy with the same names and kinds."""
-        return Layout.of(self).label(self)
+        return ModelLayout.of(self).label(self)
 
 
 @dataclass(frozen=True)
-class Layout:
+class ModelLayout:
     """A model without its numbers.
 
     The *shared* arrays travel in the rounds. The *vector* holds their numbers, in the order of the model.
@@ -97,12 +99,12 @@ class Layout:
     """
 
     names: tuple[str, ...]
-    kinds: tuple[Kind, ...]
+    kinds: tuple[ArrayKind, ...]
     forms: Forms
     local_statistics: bool = False
 
     @classmethod
-    def of(cls, weights: Weights, *, local_statistics: bool = False) -> Layout:
+    def of(cls, weights: Weights, *, local_statistics: bool = False) -> ModelLayout:
         """Describe a model. Raises `ConfigurationError` unless `weights` is a list of arrays."""
         found = forms(arrays(weights, "weights"))
         if isinstance(weights, NamedWeights) and weights._shapes == [form.shape for form in found]:  # pyright: ignore[reportPrivateUsage]
@@ -114,12 +116,12 @@ class Layout:
         return json.dumps([self.names, self.kinds, self.forms, self.local_statistics], separators=(",", ":"))
 
     @classmethod
-    def from_json(cls, text: str | bytes) -> Layout:
+    def from_json(cls, text: str | bytes) -> ModelLayout:
         """Decode the result of `to_json`. Raises `ValueError` for any other text."""
         try:
             names, kinds, listed, local = json.loads(text)
             found = tuple(Form(np.dtype(str(dtype)).str, tuple(map(int, shape))) for dtype, shape in listed)
-            layout = cls(tuple(map(str, names)), tuple(map(Kind, kinds)), found, bool(local))
+            layout = cls(tuple(map(str, names)), tuple(map(ArrayKind, kinds)), found, bool(local))
         except (TypeError, OverflowError, RecursionError) as error:
             raise ValueError(f"the description of the model is invalid: {error}") from None
         if len(layout.kinds) != len(found) or (layout.names and not len(set(layout.names)) == len(names) == len(found)):
@@ -140,7 +142,7 @@ class Layout:
         """Return the arrays of `weights` in the order of this layout: see `arrange`."""
         return arrange(weights, self.names)
 
-    def adopt(self, other: Layout) -> Layout:
+    def adopt(self, other: ModelLayout) -> ModelLayout:
         """Take the names and kinds of `other`, if this layout describes a plain list with the same shapes."""
         if self.names or not other.names or [f.shape for f in self.forms] != [f.shape for f in other.forms]:
             return self
@@ -151,7 +153,7 @@ class Layout:
     @cached_property
     def frozen(self) -> tuple[int, ...]:
         """The positions of the frozen arrays."""
-        return tuple(place for place, kind in enumerate(self.kinds) if kind is Kind.FROZEN)
+        return tuple(place for place, kind in enumerate(self.kinds) if kind is ArrayKind.FROZEN)
 
     def frozen_hash(self, weights: Weights) -> bytes:
         """Hash the frozen arrays of a whole model. The hash is empty if the model has no frozen arrays."""
@@ -161,7 +163,7 @@ class Layout:
         """Return the positions of the frozen arrays that differ between two whole models."""
         return [place for place in self.frozen if not np.array_equal(before[place], after[place])]
 
-    def thaw(self, places: Iterable[int]) -> Layout:
+    def thaw(self, places: Iterable[int]) -> ModelLayout:
         """Return a layout in which these frozen arrays are trained, or are counters if they hold integers."""
         thawed = set(places).intersection(self.frozen)
         kinds = (_default_kind(self.forms[place]) if place in thawed else kind for place, kind in enumerate(self.kinds))
@@ -172,7 +174,11 @@ class Layout:
     @cached_property
     def shared(self) -> tuple[int, ...]:
         """The positions of the arrays that travel in the rounds."""
-        kinds = {Kind.TRAINED} if self.local_statistics else {Kind.TRAINED, Kind.STATISTIC, Kind.COUNTER}
+        kinds = (
+            {ArrayKind.TRAINED}
+            if self.local_statistics
+            else {ArrayKind.TRAINED, ArrayKind.STATISTIC, ArrayKind.COUNTER}
+        )
         return tuple(place for place, kind in enumerate(self.kinds) if kind in kinds)
 
     @property
@@ -183,7 +189,7 @@ class Layout:
     @cached_property
     def trained(self) -> NDArray[np.bool_] | None:
         """A mask of the trained numbers in the vector, or None if all numbers are trained."""
-        trained = [self.kinds[place] is Kind.TRAINED for place in self.shared]
+        trained = [self.kinds[place] is ArrayKind.TRAINED for place in self.shared]
         return None if all(trained) else np.repeat(trained, [_size(form) for form in self.shared_forms])
 
     def pick(self, weights: Weights) -> list[Array]:
@@ -206,11 +212,11 @@ class Layout:
         shared = shaped(vector, self.pick(weights))
         for place, array in zip(self.shared, shared, strict=True):
             # The fixed-point sums of secure aggregation can round a variance of 0 to a negative number.
-            if self.kinds[place] is Kind.STATISTIC and VARIANCE.search(self.names[place]):
+            if self.kinds[place] is ArrayKind.STATISTIC and VARIANCE.search(self.names[place]):
                 np.maximum(array, 0, out=array)
         return self.merge(shared, weights)
 
-    def convert(self, vector: Vector, source: Layout) -> Vector:
+    def convert(self, vector: Vector, source: ModelLayout) -> Vector:
         """Convert a change or an optimizer's state from another layout of the same model. New arrays get zeros."""
         if source.shared == self.shared:
             return vector
@@ -219,19 +225,19 @@ class Layout:
         rows = [parts[at] if at in parts else np.zeros(_size(self.forms[at]), vector.dtype) for at in self.shared]
         return np.concatenate([vector[:0], *rows])
 
-    def whole(self) -> Layout:
+    def whole(self) -> ModelLayout:
         """Return the layout in which every array is shared, which is how version 0.1 sends and saves a model."""
         return replace(self.thaw(self.frozen), local_statistics=False)
 
 
 def check_finite(start: Weights) -> None:
     """Raise a `ConfigurationError` that names the first array of a start that holds an infinity or a NaN."""
-    layout = Layout.of(start)
+    layout = ModelLayout.of(start)
     for place, each in enumerate(start):
         if not np.isfinite(each).all():
             name = repr(layout.names[place]) if layout.names else place
             remedy = "Start with finite numbers."
-            if layout.kinds[place] is Kind.STATISTIC:
+            if layout.kinds[place] is ArrayKind.STATISTIC:
                 remedy += " In PyTorch, register a constant buffer, such as an attention mask, with persistent=False."
             raise ConfigurationError(f"start: some of the weights are not finite, in the array {name}. {remedy}")
 
@@ -239,7 +245,7 @@ def check_finite(start: Weights) -> None:
 def arrange(weights: Weights, names: Sequence[str]) -> list[Array]:
     """Return the arrays of `weights` in the `order` of `names`, without checking their shapes. Raises `ValueError`."""
     found = arrays(weights, "weights")
-    places = order(Layout.of(weights).names, names)
+    places = order(ModelLayout.of(weights).names, names)
     return found if places is None else [found[place] for place in places]
 
 
@@ -269,8 +275,8 @@ def digest(weights: Weights) -> bytes:
     return found.digest()
 
 
-def _given_kinds(known: Collection[str], lists: Mapping[Kind, Collection[str]]) -> dict[str, Kind]:
-    given: dict[str, Kind] = {}
+def _given_kinds(known: Collection[str], lists: Mapping[ArrayKind, Collection[str]]) -> dict[str, ArrayKind]:
+    given: dict[str, ArrayKind] = {}
     for kind, names in lists.items():
         for name in [names] if isinstance(names, str) else names:
             if name not in known:
@@ -280,8 +286,8 @@ def _given_kinds(known: Collection[str], lists: Mapping[Kind, Collection[str]]) 
     return given
 
 
-def _default_kind(form: Form) -> Kind:
-    return Kind.TRAINED if form.dtype[1] in "fc" else Kind.COUNTER
+def _default_kind(form: Form) -> ArrayKind:
+    return ArrayKind.TRAINED if form.dtype[1] in "fc" else ArrayKind.COUNTER
 
 
 def _size(form: Form) -> int:

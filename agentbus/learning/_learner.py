@@ -11,9 +11,9 @@ from ..agents._decorators import rpc
 from ..errors import ConfigurationError, DefinitionError, Refused
 from ._codec import LearnerHere, LearnersQuery, LearnReply, LearnRequest
 from ._model import Plan, Update
-from ._round_handler import Desk
+from ._round_handler import RoundHandler
 from ._weights import Weights
-from .privacy._policy import Policy, Privacy
+from .privacy._policy import Privacy, PrivacyPolicy
 
 
 class Learner(Agent):
@@ -38,7 +38,7 @@ class Learner(Agent):
         super().__init_subclass__(**kwargs)
         if not isinstance(cls.requires, property):
             try:
-                Policy.of(cls.requires, f"{cls.__qualname__}.requires")
+                PrivacyPolicy.of(cls.requires, f"{cls.__qualname__}.requires")
             except ConfigurationError as error:
                 raise DefinitionError(str(error)) from None
 
@@ -86,6 +86,6 @@ class Learner(Agent):
     def _can_evaluate(self) -> bool:
         return type(self).evaluate is not Learner.evaluate
 
-    def _desk(self) -> Desk:
+    def _desk(self) -> RoundHandler:
         state = vars(self)
-        return state.get("__desk__") or state.setdefault("__desk__", Desk(self))
+        return state.get("__desk__") or state.setdefault("__desk__", RoundHandler(self))

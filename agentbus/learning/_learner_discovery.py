@@ -25,7 +25,7 @@ RETURN_S = 5.0
 """Seconds for which a round waits for missing learners after the broker has returned. Nodes reconnect within 2 s."""
 
 
-class Roster:
+class LearnerDiscovery:
     """Calls the learners again and again, from `async with` to its end.
 
     Args:

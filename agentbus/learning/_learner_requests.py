@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders, NotConnected, Refused
 from ._codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
-from ._layout import Kind, Layout, digest
+from ._layout import ArrayKind, ModelLayout, digest
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
-from ._weight_transfer import PIECE, Depot
+from ._weight_transfer import PIECE, WeightServer
 from ._weights import Bytes, Weights, packed
 
 if TYPE_CHECKING:
     from ..runtime._node import Node
 
 
-class Terms(NamedTuple):
+class RoundLimits(NamedTuple):
     """When a round ends.
 
     Attributes:
@@ -33,7 +33,7 @@ class Terms(NamedTuple):
     deadline_s: float
 
 
-class Round:
+class RoundTracker:
     """The learners of a round, and what became of each.
 
     It is over when each has an outcome, `grace_s` after `enough` have answered, or at the deadline.
@@ -44,7 +44,7 @@ class Round:
         now: the time of a clock that only goes forward, in seconds.
     """
 
-    def __init__(self, names: Iterable[str], terms: Terms, now: float) -> None:
+    def __init__(self, names: Iterable[str], terms: RoundLimits, now: float) -> None:
         self._outcomes: dict[str, str] = dict.fromkeys(sorted(names), "")
         self._enough = len(self._outcomes) if terms.enough is None else terms.enough
         self._grace_s = terms.grace_s
@@ -78,18 +78,18 @@ LEAST_S = 0.001
 """Seconds that are left for a round at least, so that it ends by its own rules."""
 
 
-class Told(NamedTuple):
+class LearnerAnswer(NamedTuple):
     """A learner's answer, and its numbers: of the weights, of their change, or of a scheme's step."""
 
     reply: LearnReply
     data: Bytes
 
 
-Judge = Callable[[str, Told], tuple[str, str]]
+AnswerCheck = Callable[[str, LearnerAnswer], tuple[str, str]]
 """The outcome that an answer has, and more about it."""
 
 
-class Heard(NamedTuple):
+class RoundAnswers(NamedTuple):
     """What came of one question to several learners.
 
     Attributes:
@@ -98,19 +98,19 @@ class Heard(NamedTuple):
         details: more about those whose answers do not count.
     """
 
-    replies: dict[str, Told]
+    replies: dict[str, LearnerAnswer]
     outcomes: dict[str, str]
     details: dict[str, str]
 
 
-class _Parcel:
+class _PackedWeights:
     """Arrays for the learners. They are packed when the first learner needs them.
 
     Args:
         sparse: whether to leave out arrays of zeros, such as half of a new LoRA adapter. The learner needs the layout.
     """
 
-    def __init__(self, depot: Depot, weights: Weights, *, sparse: bool = False) -> None:
+    def __init__(self, depot: WeightServer, weights: Weights, *, sparse: bool = False) -> None:
         self._depot = depot
         self._all = weights
         self._zeros = {place for place, each in enumerate(weights) if sparse and not each.any()}
@@ -140,7 +140,7 @@ class _Parcel:
             self._freight = None
 
 
-class _Question(NamedTuple):
+class _RequestVariants(NamedTuple):
     """One request for many learners, without the weights and with them."""
 
     bare: LearnRequest
@@ -148,7 +148,7 @@ class _Question(NamedTuple):
     large: bool
 
 
-class Asker:
+class LearnerClient:
     """Asks the learners of one run, and knows which weights each of them has.
 
     Args:
@@ -159,12 +159,12 @@ class Asker:
     def __init__(self, node: Node, about: LearnRequest) -> None:
         self._node = node
         self._about = about
-        self._depot = node.bus.shared(Depot)
-        self._whole = self._shared = _Parcel(self._depot, [])
-        self._layout = Layout((), (), ())
+        self._depot = node.bus.shared(WeightServer)
+        self._whole = self._shared = _PackedWeights(self._depot, [])
+        self._layout = ModelLayout((), (), ())
         self._set_up = LearnRequest()
         self._have: dict[str, int] = {}
-        self._open: dict[str, asyncio.Task[Told]] = {}
+        self._open: dict[str, asyncio.Task[LearnerAnswer]] = {}
         self._moved_s: dict[str, float] = {}
 
     def idle(self, name: str, since_s: float) -> None:
@@ -173,7 +173,7 @@ class Asker:
         if name in self._open and self._moved_s[name] < since_s:
             self._open[name].cancel()
 
-    def load(self, weights: Weights, version: int, layout: Layout | None = None, frozen_hash: bytes = b"") -> None:
+    def load(self, weights: Weights, version: int, layout: ModelLayout | None = None, frozen_hash: bytes = b"") -> None:
         """From now on the requests are about this model, which that round has made.
 
         Args:
@@ -182,12 +182,12 @@ class Asker:
         """
         self.close()
         self._about.version = version
-        layout = layout or Layout.of(weights)
+        layout = layout or ModelLayout.of(weights)
         if layout != self._layout or frozen_hash != self._set_up.frozen_hash:
             self._layout, self._set_up, self._have = layout, _set_up(self._about, layout, frozen_hash), {}
-        self._whole = self._shared = _Parcel(self._depot, weights)
+        self._whole = self._shared = _PackedWeights(self._depot, weights)
         if len(layout.shared) < len(weights):
-            self._shared = _Parcel(self._depot, layout.pick(weights), sparse=True)
+            self._shared = _PackedWeights(self._depot, layout.pick(weights), sparse=True)
 
     def close(self) -> None:
         """Keeps no weights for learners any more."""
@@ -199,15 +199,15 @@ class Asker:
         steps: Mapping[str, bytes],
         number: int,
         kind: int,
-        judge: Judge,
-        terms: Terms,
+        judge: AnswerCheck,
+        terms: RoundLimits,
         *,
         fits: bool = False,
         scheme: str = "",
         two_sums: bool = False,
         whole: Collection[str] = (),
-    ) -> Heard:
-        """Asks several learners at once. See `Round` for the end. Who has not answered by then hears that the answer is
+    ) -> RoundAnswers:
+        """Asks several learners at once. See `RoundTracker` for the end. Who has not answered by then hears that the answer is
         not wanted any more.
 
         Args:
@@ -226,11 +226,11 @@ class Asker:
         about.two_sums = two_sums
         usual, outdated = self._questions(about)
         loop = asyncio.get_running_loop()
-        course = Round(steps, terms, loop.time())
-        heard = Heard({}, {}, {})
-        asked: dict[asyncio.Task[Told], str] = {}
+        course = RoundTracker(steps, terms, loop.time())
+        heard = RoundAnswers({}, {}, {})
+        asked: dict[asyncio.Task[LearnerAnswer], str] = {}
 
-        def begin(name: str) -> asyncio.Task[Told]:
+        def begin(name: str) -> asyncio.Task[LearnerAnswer]:
             left_s = max(LEAST_S, course.ends_s - loop.time())
             asking = self._one(name, outdated if name in whole else usual, steps[name], left_s)
             task = loop.create_task(asking, name=f"ask the learner {name}")
@@ -265,21 +265,21 @@ class Asker:
         heard.outcomes.update(course.outcomes)
         return heard
 
-    def _questions(self, about: LearnRequest) -> tuple[_Question, _Question]:
+    def _questions(self, about: LearnRequest) -> tuple[_RequestVariants, _RequestVariants]:
         """Return the request with the shared arrays, and the request with the whole model."""
         if about.kind in (DESCRIBE, RECALL):  # these requests need no model
-            question = _Question(about, lambda: about, large=False)
+            question = _RequestVariants(about, lambda: about, large=False)
             return question, question
         keyed = LearnRequest(layout_key=self._set_up.layout_key)
         keyed.MergeFrom(about)
         if not all_trained(self._layout):
             about.compression = ""  # a learner without the layout would also compress statistics and counters
         return (
-            _Question(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large),
-            _Question(about, cache(lambda: self._whole.added_to(about)), self._whole.large),
+            _RequestVariants(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large),
+            _RequestVariants(about, cache(lambda: self._whole.added_to(about)), self._whole.large),
         )
 
-    async def _one(self, name: str, question: _Question, step: bytes, timeout_s: float) -> Told:
+    async def _one(self, name: str, question: _RequestVariants, step: bytes, timeout_s: float) -> LearnerAnswer:
         loop = asyncio.get_running_loop()
 
         def moved() -> None:
@@ -317,16 +317,16 @@ class Asker:
         self._have[name] = version
         if reply.HasField("freight"):
             async with asyncio.timeout(timeout_s):
-                return Told(reply, await self._depot.fetch(reply.freight, self._node.port, moved))
-        return Told(reply, reply.weights.data or reply.change or reply.step)
+                return LearnerAnswer(reply, await self._depot.fetch(reply.freight, self._node.port, moved))
+        return LearnerAnswer(reply, reply.weights.data or reply.change or reply.step)
 
 
-def all_trained(layout: Layout) -> bool:
+def all_trained(layout: ModelLayout) -> bool:
     """Return whether every array is trained, so that learners of version 0.1 treat the model correctly."""
-    return all(kind is Kind.TRAINED for kind in layout.kinds)
+    return all(kind is ArrayKind.TRAINED for kind in layout.kinds)
 
 
-def _set_up(about: LearnRequest, layout: Layout, frozen_hash: bytes) -> LearnRequest:
+def _set_up(about: LearnRequest, layout: ModelLayout, frozen_hash: bytes) -> LearnRequest:
     """Return the request that prepares a learner. A plain list needs none, because its types determine its layout."""
     if not layout.names and len(layout.shared) == len(layout.forms):
         return LearnRequest()
@@ -356,8 +356,8 @@ def _with_hash(request: LearnRequest, shared_hash: bytes) -> LearnRequest:
     return own
 
 
-def accept(_name: str, _told: Told) -> tuple[str, str]:
-    """A `Judge` that counts every reply."""
+def accept(_name: str, _told: LearnerAnswer) -> tuple[str, str]:
+    """A `AnswerCheck` that counts every reply."""
     return COUNTED, ""
 
 

@@ -15,7 +15,7 @@ from typing import Any, cast
 import numpy as np
 
 from ..errors import Refused
-from ._layout import Kind, Layout, digest
+from ._layout import ArrayKind, ModelLayout, digest
 from ._weights import Array, Weights, fault
 
 
@@ -36,13 +36,13 @@ class LocalModel:
     """
 
     def __init__(self) -> None:
-        self.layout = Layout((), (), ())
+        self.layout = ModelLayout((), (), ())
         self.key = b""
         self.weights: list[Array] = []
         self._training = 0
 
     def prepare(
-        self, layout: Layout, key: bytes, frozen_hash: bytes, training: int, own: Callable[[], Weights | None]
+        self, layout: ModelLayout, key: bytes, frozen_hash: bytes, training: int, own: Callable[[], Weights | None]
     ) -> Need | None:
         """Adopt a layout with arrays that this learner already has, or return why the coordinator must send them.
 
@@ -66,7 +66,7 @@ class LocalModel:
         self._adopt(layout, key, training, weights)
         return None
 
-    def replace_all(self, layout: Layout, key: bytes, training: int, weights: Weights) -> None:
+    def replace_all(self, layout: ModelLayout, key: bytes, training: int, weights: Weights) -> None:
         """Adopt a layout together with the coordinator's whole model. Raises `ValueError` if the two do not fit."""
         if not _has_shapes(weights, layout):
             raise ValueError("the arrays do not fit the layout")
@@ -74,8 +74,10 @@ class LocalModel:
 
     def receive_whole(self, weights: Weights, *, has_kinds: bool) -> None:
         """Take a whole model without names. Coordinators of version 0.1 treat every array as trained."""
-        layout = Layout.of(weights)
-        self._adopt(layout if has_kinds else replace(layout, kinds=(Kind.TRAINED,) * len(weights)), b"", 0, weights)
+        layout = ModelLayout.of(weights)
+        self._adopt(
+            layout if has_kinds else replace(layout, kinds=(ArrayKind.TRAINED,) * len(weights)), b"", 0, weights
+        )
 
     def receive_shared(self, shared: Weights, zeros: Collection[int] = ()) -> None:
         """Take the shared arrays of a new round. The arrays at the positions `zeros` were left out, and hold zeros."""
@@ -107,10 +109,10 @@ class LocalModel:
         """Store the statistics and counters of a training, if they stay with the learner."""
         if self.layout.local_statistics:
             for place, kind in enumerate(self.layout.kinds):
-                if kind in (Kind.STATISTIC, Kind.COUNTER):
+                if kind in (ArrayKind.STATISTIC, ArrayKind.COUNTER):
                     self.weights[place] = trained[place].astype(self.layout.forms[place].dtype)
 
-    def _adopt(self, layout: Layout, key: bytes, training: int, weights: Weights) -> None:
+    def _adopt(self, layout: ModelLayout, key: bytes, training: int, weights: Weights) -> None:
         self.layout, self.key, self._training, self.weights = layout, key, training, list(weights)
 
 
@@ -120,11 +122,11 @@ def own_weights(learner: object) -> Weights | None:
     return cast("Weights | None", method()) if callable(method) else None
 
 
-def _has_shapes(weights: Weights, layout: Layout) -> bool:
+def _has_shapes(weights: Weights, layout: ModelLayout) -> bool:
     return [each.shape for each in weights] == [form.shape for form in layout.forms]
 
 
-def _arranged(weights: Weights, layout: Layout) -> list[Array]:
+def _arranged(weights: Weights, layout: ModelLayout) -> list[Array]:
     try:
         return layout.arrange(weights)
     except ValueError as error:

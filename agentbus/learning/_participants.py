@@ -16,14 +16,14 @@ from dataclasses import dataclass
 
 from ..errors import TooFewReplies
 from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
-from ._layout import Layout, digest
-from ._learner_discovery import RETURN_S, Roster
-from ._learner_requests import LEAST_S, Asker, Heard, Terms, Told, accept
+from ._layout import ModelLayout, digest
+from ._learner_discovery import RETURN_S, LearnerDiscovery
+from ._learner_requests import LEAST_S, LearnerAnswer, LearnerClient, RoundAnswers, RoundLimits, accept
 from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
-from ._training import Model
-from ._update_collection import Begun, Collected, Collecting
+from ._training import GlobalModel
+from ._update_collection import RoundInput, RoundResult, UpdateCollector
 from ._weights import Array, fault
-from .privacy._policy import Policy
+from .privacy._policy import PrivacyPolicy
 
 SAMPLES = "samples"
 """The key by which `Learner.evaluate` returns its number of examples."""
@@ -38,9 +38,9 @@ class Settings:
     """The arguments of `Federation` that control a round."""
 
     name: str
-    terms: Terms
+    terms: RoundLimits
     sample: float
-    policy: Policy
+    policy: PrivacyPolicy
 
     @property
     def poisson(self) -> bool:
@@ -61,7 +61,7 @@ class Participants:
         told: each learner's last reply to the roll call.
     """
 
-    def __init__(self, settings: Settings, roster: Roster, asker: Asker) -> None:
+    def __init__(self, settings: Settings, roster: LearnerDiscovery, asker: LearnerClient) -> None:
         self._settings = settings
         self._roster = roster
         self._asker = asker
@@ -76,7 +76,7 @@ class Participants:
         self.there = await self._roster.ready(*self._settings.terms)
         return self.there
 
-    async def introduce(self, model: Model) -> Model:
+    async def introduce(self, model: GlobalModel) -> GlobalModel:
         """Wait for the learners and `load` the first model. Return it with the names that a plain list has got."""
         await self.ready()
         if not model.layout.names and (layout := await self._described(model.layout)).names:
@@ -84,7 +84,7 @@ class Participants:
         self.load(model)
         return model
 
-    def load(self, model: Model) -> None:
+    def load(self, model: GlobalModel) -> None:
         """Make all further requests about this model."""
         self._asker.load(model.weights, model.number, model.layout, model.identity.frozen_hash)
 
@@ -93,13 +93,13 @@ class Participants:
     async def train(
         self,
         number: int,
-        model: Model,
-        collecting: Collecting,
+        model: GlobalModel,
+        collecting: UpdateCollector,
         rng: random.Random,
         *,
         learners: int,
-        relayout: Callable[[Collection[int]], Model],
-    ) -> Collected:
+        relayout: Callable[[Collection[int]], GlobalModel],
+    ) -> RoundResult:
         """Make attempts at a round until one attempt brings new weights.
 
         Args:
@@ -139,10 +139,16 @@ class Participants:
                 await asyncio.sleep(grace_s)  # they may still compute for an earlier coordinator, or start again
 
     async def _attempt(
-        self, number: int, names: list[str], model: Model, collecting: Collecting, learners: int, ends_s: float
-    ) -> Collected:
+        self,
+        number: int,
+        names: list[str],
+        model: GlobalModel,
+        collecting: UpdateCollector,
+        learners: int,
+        ends_s: float,
+    ) -> RoundResult:
         settings, roster, layout = self._settings, self._roster, model.layout
-        begun = Begun(
+        begun = RoundInput(
             number=number,
             names=names,
             expected=settings.sample * (learners or len(self.there)),
@@ -174,7 +180,7 @@ class Participants:
         size = settings.policy.most(max(settings.policy.least, round(settings.sample * len(self.there))))
         return names if size >= len(names) else sorted(rng.sample(names, size))
 
-    def _all_fail(self, found: Collected) -> bool:
+    def _all_fail(self, found: RoundResult) -> bool:
         """Return whether the rounds have consisted of noise alone for so long that no learner seems to work."""
         if not self._settings.poisson or COUNTED in found.outcomes.values():
             self._failures.clear()
@@ -194,7 +200,7 @@ class Participants:
         able = [name for name in self.there if roster.told[name].evaluates]
         asleep = roster.names.difference(roster.awake)
         names = [name for name in able if name not in asleep]
-        heard, begun_s = Heard({}, {}, {}), self._loop.time()
+        heard, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
         while names:
             steps = dict.fromkeys(names, b"")
             heard = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms, whole=roster.outdated)
@@ -209,25 +215,25 @@ class Participants:
 
     # -- what the learners know of the model ---------------------------------------------------------------------------
 
-    async def _described(self, layout: Layout) -> Layout:
+    async def _described(self, layout: ModelLayout) -> ModelLayout:
         """Give a plain list the names and kinds on which more than half of the learners' own models agree."""
         names = [name for name in self.there if self._roster.told[name].has_model]
         if 2 * len(names) <= len(self.there):
             return layout
         heard = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)
         self._roster.note(heard.outcomes)
-        agreeing: dict[frozenset[tuple[str, str]], list[Layout]] = {}
+        agreeing: dict[frozenset[tuple[str, str]], list[ModelLayout]] = {}
         for _, told in sorted(heard.replies.items()):
             with suppress(ValueError):
-                own = Layout.from_json(told.reply.layout)
+                own = ModelLayout.from_json(told.reply.layout)
                 agreeing.setdefault(frozenset(zip(own.names, own.kinds, strict=True)), []).append(own)
-        majority = max(agreeing.values(), key=len, default=list[Layout]())
+        majority = max(agreeing.values(), key=len, default=list[ModelLayout]())
         if 2 * len(majority) <= len(self.there) - len(names) + len(heard.replies):
             return layout
         adopted = Counter(layout.adopt(own) for own in majority)
         return max(adopted, key=lambda each: (bool(each.names), adopted[each]))
 
-    async def recall(self, layout: Layout) -> tuple[int, list[Array]] | None:
+    async def recall(self, layout: ModelLayout) -> tuple[int, list[Array]] | None:
         """Return the round and the shared arrays that most learners still have of the saved run, if any."""
         names = [name for name in await self.ready() if name not in self._roster.outdated]
         heard = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.terms)
@@ -243,14 +249,14 @@ class Participants:
         return None if best is None else (best[0], models[best])
 
 
-def _check_samples(_name: str, told: Told) -> tuple[str, str]:
+def _check_samples(_name: str, told: LearnerAnswer) -> tuple[str, str]:
     samples = told.reply.metrics.get(SAMPLES, 0.0)
     if not 0 <= samples < math.inf:
         return REFUSED, f"evaluate returned samples={samples}. Return the number of examples."
     return COUNTED, ""
 
 
-def _evaluated(outcomes: Mapping[str, str], heard: Heard, outdated: Collection[str]) -> Evaluated:
+def _evaluated(outcomes: Mapping[str, str], heard: RoundAnswers, outdated: Collection[str]) -> Evaluated:
     """Weight each learner by the samples of its evaluation, else of its last training, else by the others' mean."""
     known: dict[str, float] = {}
     for name, (reply, _) in heard.replies.items():

@@ -9,20 +9,20 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
 from ..errors import ContentNotFound
-from ._identity import Identity
-from ._training import Model, Stage, Training
+from ._identity import RunIdentity
+from ._training import GlobalModel, Stage, TrainingState
 from ._weights import Array
 from .privacy._accounting import Account, latest
-from .standby import Post, Saved
+from .standby import CoordinatorFailover, Saved
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-Recall: TypeAlias = Callable[[Identity, int], Awaitable[tuple[int, list[Array]] | None]]
+Recall: TypeAlias = Callable[[RunIdentity, int], Awaitable[tuple[int, list[Array]] | None]]
 """Asks the learners for the last round and the shared arrays of a saved run, given its identity and its number."""
 
 
-class Checkpoints:
+class RunCheckpoints:
     """The saved state of one call.
 
     Args:
@@ -35,7 +35,13 @@ class Checkpoints:
     """
 
     def __init__(
-        self, training: Training, stage: Stage, post: Post, recall: Recall, log: FilteringBoundLogger, new_id: int
+        self,
+        training: TrainingState,
+        stage: Stage,
+        post: CoordinatorFailover,
+        recall: Recall,
+        log: FilteringBoundLogger,
+        new_id: int,
     ) -> None:
         self._training = training
         self._stage = stage
@@ -89,7 +95,7 @@ class Checkpoints:
             await self._save_start(model)
         return True
 
-    async def _load(self, saved: Saved | None) -> Model:
+    async def _load(self, saved: Saved | None) -> GlobalModel:
         """Return the model that the call starts with. Raises `ContentNotFound` if its frozen arrays are lost."""
         if saved is None:  # another training may have overwritten the run that an earlier call has loaded
             return self._before if self._ahead else self._fresh()
@@ -100,12 +106,12 @@ class Checkpoints:
             raise ContentNotFound("the frozen arrays of the saved run are lost")
         return model
 
-    async def _with_frozen(self, saved: Saved) -> Model | None:
+    async def _with_frozen(self, saved: Saved) -> GlobalModel | None:
         assert saved.identity is not None
         own = [self._training.model.weights[place] for place in saved.identity.layout.frozen]
         return self._training.restored(saved, own) or self._training.restored(saved, await self._post.frozen())
 
-    def _fresh(self) -> Model:
+    def _fresh(self) -> GlobalModel:
         """Return the model before the call's first round."""
         record, before = self._post.record, self._before
         # A model that was released before the first round was saved still counts towards the same account.
@@ -154,19 +160,21 @@ class Checkpoints:
         await self._load_account(model.identity.training)
         await self._save_start(model)
 
-    async def _recalled(self, identity: Identity, saved: int, number: int, shared: list[Array]) -> Model | None:
+    async def _recalled(
+        self, identity: RunIdentity, saved: int, number: int, shared: list[Array]
+    ) -> GlobalModel | None:
         if identity.call_count == self._stage.place + 1 and number > self._stage.rounds:
             return None
         calls = (*identity.calls[:-1], identity.calls[-1]._replace(rounds=number))
         identity = replace(identity, calls=calls, rounds=identity.rounds - saved + number)
-        model = Model(number, identity.layout.merge(shared, self._training.start.weights), (), identity)
+        model = GlobalModel(number, identity.layout.merge(shared, self._training.start.weights), (), identity)
         with suppress(ContentNotFound):
             return await self._with_frozen(model.saved(None))
         return None
 
     # -- saving --------------------------------------------------------------------------------------------------------
 
-    async def _save_start(self, model: Model) -> None:
+    async def _save_start(self, model: GlobalModel) -> None:
         if model.number or model.identity.call_count > 1:
             await self.save(model)
             await self._post.flush()
@@ -178,7 +186,7 @@ class Checkpoints:
         await self._post.save_account(account)
         self._training.account = account
 
-    async def save(self, model: Model, *, finished: bool = False) -> None:
+    async def save(self, model: GlobalModel, *, finished: bool = False) -> None:
         """Store the model after a round. Raises `Conflict` if another coordinator has taken over."""
         identity, training = model.identity, self._training
         if model.layout.frozen and training.stored_frozen != (identity.training, identity.frozen_hash):

@@ -26,19 +26,19 @@ from ._codec import (
     to_weights,
 )
 from ._compression import Residual, compression, for_layout
-from ._layout import Layout
+from ._layout import ModelLayout
 from ._local_model import LocalModel, Need, own_weights
 from ._model import Plan, Update
-from ._weight_transfer import PIECE, Depot
+from ._weight_transfer import PIECE, WeightServer
 from ._weights import Array, Bytes, Vector, Weights, arrays, packed
-from .privacy import Client, client
+from .privacy import SchemeClient, client
 from .privacy._noise import clip_change
-from .privacy._policy import Offer, Policy, Privacy
+from .privacy._policy import OfferedPrivacy, Privacy, PrivacyPolicy
 from .privacy._two_sums import TwoSumsClient, split
 from .privacy.masks import threshold_of
 
 
-class Computes(Protocol):
+class LocalLearner(Protocol):
     """What a desk needs of its learner."""
 
     takes_s: float
@@ -48,7 +48,7 @@ class Computes(Protocol):
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]: ...
 
 
-class _Trained(NamedTuple):
+class _FitResult(NamedTuple):
     """The result of the last `fit`. A round that is repeated reuses it, so that `fit` runs once for each round."""
 
     asked: tuple[int, int, int]
@@ -57,14 +57,14 @@ class _Trained(NamedTuple):
     thawed: list[int]
 
 
-class Desk:
+class RoundHandler:
     """Answers a coordinator's requests for one learner.
 
     Attributes:
         fetches: whether large weights are on their way to the learner.
     """
 
-    def __init__(self, learner: Computes) -> None:
+    def __init__(self, learner: LocalLearner) -> None:
         self._learner = learner
         self._model = LocalModel()
         self._version = (0, -1)
@@ -73,9 +73,9 @@ class Desk:
         self._ended = asyncio.Event()
         self._reply: LearnReply | None = None
         self._lost = (0, Residual())
-        self._hider: Client | None = None
-        self._offer = (0, Offer())
-        self._trained: _Trained | None = None
+        self._hider: SchemeClient | None = None
+        self._offer = (0, OfferedPrivacy())
+        self._trained: _FitResult | None = None
         self._samples = 0
         self._freight: Freight | None = None
         self.fetches = False
@@ -136,7 +136,7 @@ class Desk:
             offer = offer._replace(scheme="", threshold=0)
         elif not request.HasField("offer") and self._offer[0] == request.run:  # a coordinator of version 0.1
             offer = self._offer[1]
-        required = Policy.of(self._learner.requires, "requires").offer
+        required = PrivacyPolicy.of(self._learner.requires, "requires").offer
         if not offer.meets(required):
             raise Refused(f"{name!r} requires {required}, and the round offers {offer}. Set privacy= in Federation.")
 
@@ -151,7 +151,7 @@ class Desk:
     async def _set_up(self, request: LearnRequest, came: Bytes, ctx: Context) -> LearnReply:
         if request.kind == DESCRIBE:
             own = await ctx.work(own_weights, self._learner)
-            return LearnReply(layout="" if own is None else Layout.of(own).to_json())
+            return LearnReply(layout="" if own is None else ModelLayout.of(own).to_json())
         need = await ctx.work(self._prepare, request, came)
         if need is Need.OTHER_FROZEN_ARRAYS:
             ctx.log.warning(
@@ -191,7 +191,7 @@ class Desk:
 
     def _prepare(self, request: LearnRequest, came: Bytes) -> Need | None:
         self._version, self._saved_run = (0, -1), (0, 0)
-        layout, key, training = Layout.from_json(request.layout), request.layout_key, request.training
+        layout, key, training = ModelLayout.from_json(request.layout), request.layout_key, request.training
         if request.HasField("weights"):
             return self._model.replace_all(layout, key, training, to_weights(request.weights, came))
         return self._model.prepare(layout, key, request.frozen_hash, training, partial(own_weights, self._learner))
@@ -206,7 +206,7 @@ class Desk:
             self._hold(request)
         return {EVALUATE: self._evaluate, HIDE: self._hide, FIT: self._fit}[request.kind](request, plan, name)
 
-    def _train(self, request: LearnRequest, plan: Plan) -> _Trained:
+    def _train(self, request: LearnRequest, plan: Plan) -> _FitResult:
         asked, model = (request.run, request.round, request.version), self._model
         if self._trained is not None and self._trained.asked == asked:
             return self._trained._replace(thawed=model.layout.changed(model.weights, self._trained.weights))
@@ -223,13 +223,13 @@ class Desk:
         thawed = model.layout.changed(model.weights, weights)
         for place in set(model.layout.frozen).difference(thawed):
             weights[place] = model.weights[place]  # frees the copy
-        trained = _Trained(asked, weights, _metrics(update.metrics, "fit"), thawed)
+        trained = _FitResult(asked, weights, _metrics(update.metrics, "fit"), thawed)
         if not plan.stopped:  # otherwise fit may have returned early
             model.keep_statistics(weights)
             self._trained = trained
         return trained
 
-    def _change(self, trained: _Trained) -> Vector:
+    def _change(self, trained: _FitResult) -> Vector:
         return self._model.layout.vector(trained.weights) - self._model.layout.vector(self._model.weights)
 
     def _fit(self, request: LearnRequest, plan: Plan, _: str) -> tuple[LearnReply, Bytes]:
@@ -274,8 +274,8 @@ class Desk:
         return LearnReply(metrics=trained.metrics), self._hider.answer(request.step, change, samples)
 
 
-def _depot(ctx: Context) -> Depot:
-    return ctx._port().bus.shared(Depot)  # pyright: ignore[reportPrivateUsage]
+def _depot(ctx: Context) -> WeightServer:
+    return ctx._port().bus.shared(WeightServer)  # pyright: ignore[reportPrivateUsage]
 
 
 def _metrics(found: Any, what: str) -> dict[str, float]:

@@ -9,7 +9,7 @@ from typing import Literal
 from ..errors import ConfigurationError
 from ..runtime._node import Node
 from .privacy._accounting import UNKNOWN, Account
-from .standby import Post
+from .standby import CoordinatorFailover
 from .standby._failover import open_bucket
 from .standby._model import Record
 
@@ -48,7 +48,7 @@ async def list_runs(node: Node) -> list[SavedRun]:
     names = {key.partition(".")[0] for slot in "01" for key in await bucket.keys(f"*.learning.{slot}")}
     found: list[SavedRun] = []
     for name in sorted(names):
-        async with Post(node, name) as post:
+        async with CoordinatorFailover(node, name) as post:
             if (record := await post.newest()) is not None:
                 found.append(described(name, record, running=not record.finished and await post.is_held()))
     return found
@@ -62,7 +62,7 @@ async def drop_run(node: Node, name: str) -> SavedRun:
         Busy: a coordinator of the federation is at work.
         Unauthorized: the realm has identities, and the node is not enrolled for an agent of the federation's name.
     """
-    async with Post(node, name) as post:
+    async with CoordinatorFailover(node, name) as post:
         record = await post.newest() and await post.give_up()
     if record is None:
         raise ConfigurationError(f"The federation {name!r} has no saved run. `agentbus learning ls` lists the runs.")

@@ -10,7 +10,7 @@ import numpy as np
 
 from .._validation import number, shown
 from ..errors import ConfigurationError
-from ._layout import Layout
+from ._layout import ModelLayout
 from ._weights import Vector
 
 ServerState: TypeAlias = tuple[Vector, ...]
@@ -70,7 +70,7 @@ def adam(rate: float = 0.01, beta1: float = 0.9, beta2: float = 0.99, tau: float
 
 
 def optimize(
-    server: ServerRule, at: Vector, new: Vector, state: ServerState, layout: Layout
+    server: ServerRule, at: Vector, new: Vector, state: ServerState, layout: ModelLayout
 ) -> tuple[Vector, ServerState]:
     """Apply a server optimizer to the trained numbers. Statistics and counters keep their values from `new`."""
     if layout.trained is None:

@@ -12,15 +12,15 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from ..errors import ConfigurationError
-from ._identity import Call, Identity, plan_difference, setting_differences, shape_difference
-from ._layout import Layout, digest
+from ._identity import RoundsCall, RunIdentity, plan_difference, setting_differences, shape_difference
+from ._layout import ModelLayout, digest
 from ._weights import Array, Vector, Weights, forms, shaped
 from .privacy._accounting import UNKNOWN, Account
 from .standby._model import Record, Relation, Saved
 
 
 @dataclass(frozen=True, slots=True)
-class Model:
+class GlobalModel:
     """The model after one round.
 
     Attributes:
@@ -33,18 +33,18 @@ class Model:
     number: int
     weights: list[Array]
     server: tuple[Vector, ...]
-    identity: Identity
+    identity: RunIdentity
 
     @property
-    def layout(self) -> Layout:
+    def layout(self) -> ModelLayout:
         """The names, kinds and shapes of the arrays."""
         return self.identity.layout
 
-    def with_layout(self, layout: Layout) -> Model:
+    def with_layout(self, layout: ModelLayout) -> GlobalModel:
         """Return the same model with other names or kinds."""
         server = tuple(layout.convert(each, self.layout) for each in self.server)
         identity = replace(self.identity, layout=layout, frozen_hash=layout.frozen_hash(self.weights))
-        return Model(self.number, self.weights, server, identity)
+        return GlobalModel(self.number, self.weights, server, identity)
 
     def saved(self, account: Account | None, *, finished: bool = False) -> Saved:
         """Return what is stored after a round, which excludes the frozen arrays."""
@@ -63,11 +63,11 @@ class Stage(NamedTuple):
     """
 
     place: int
-    call: Call
+    call: RoundsCall
     rounds: int
 
 
-class Training:
+class TrainingState:
     """What one `Federation` has trained so far.
 
     Args:
@@ -85,8 +85,10 @@ class Training:
         stored_frozen: the training and the hash of the frozen arrays that this federation has stored.
     """
 
-    def __init__(self, name: str, start: list[Array], layout: Layout, settings: Mapping[str, str], noisy: bool) -> None:
-        identity = Identity(
+    def __init__(
+        self, name: str, start: list[Array], layout: ModelLayout, settings: Mapping[str, str], noisy: bool
+    ) -> None:
+        identity = RunIdentity(
             start_hash=digest(start),
             start_layout=layout,
             settings=settings,
@@ -97,14 +99,14 @@ class Training:
         self._last: Stage | None = None  # the last call that has made progress
         self._ended = False
         self._written = (0, 0)  # the training and the number of calls in the last record that this object has claimed
-        self.start = self.model = Model(0, start, (), identity)
+        self.start = self.model = GlobalModel(0, start, (), identity)
         self.account = Account() if noisy else None
         self.joined = 0
         self.stored_frozen: tuple[int, bytes] = (0, b"")
 
     def next_stage(self, plan: str, rounds: int) -> Stage:
         """Describe a new call. A call that repeats the plan of an unfinished call takes the place of that call."""
-        call, last = Call.of(plan), self._last
+        call, last = RoundsCall.of(plan), self._last
         if last is None:
             return Stage(0, call, rounds)
         return Stage(last.place + (self._ended or last.call.plan_hash != call.plan_hash), call, rounds)
@@ -113,11 +115,11 @@ class Training:
         """Return whether an earlier call has loaded a saved model that already includes rounds of this call."""
         return self._ended and self.model.identity.call_count > stage.place
 
-    def claim(self, model: Model) -> None:
+    def claim(self, model: GlobalModel) -> None:
         """Take the model with which this coordinator starts to work."""
         self.model, self._written = model, (model.identity.training, model.identity.call_count)
 
-    def advance(self, stage: Stage, model: Model, *, ended: bool) -> None:
+    def advance(self, stage: Stage, model: GlobalModel, *, ended: bool) -> None:
         """Take a model that this call has made, or has received from another coordinator."""
         self.model, self.joined, self._last, self._ended = model, model.identity.training, stage, ended
 
@@ -146,7 +148,7 @@ class Training:
         """Return whether a record belongs to a training other than the one that this federation has joined."""
         return record.identity is not None and self.joined not in (0, record.training)
 
-    def _program_differences(self, stage: Stage, saved: Identity) -> list[str]:
+    def _program_differences(self, stage: Stage, saved: RunIdentity) -> list[str]:
         """Compare the settings, and the plans of all calls that both trainings have reached."""
         own = self.model.identity.with_call(stage.place, stage.call)
         pairs = ((saved.call(place), call) for place, call in enumerate(own.calls, own.call_count - len(own.calls)))
@@ -158,7 +160,7 @@ class Training:
         if record.identity is not None and not record.finished and not self.is_foreign(record):
             self._compare(stage, record, record.identity)
 
-    def _compare(self, stage: Stage, record: Record, saved: Identity) -> None:
+    def _compare(self, stage: Stage, record: Record, saved: RunIdentity) -> None:
         if (saved.training, saved.call_count) != self._written:
             found = list(setting_differences(saved, self.start.identity))
             if (call := saved.call(stage.place)) is not None:
@@ -173,7 +175,7 @@ class Training:
                 f"Federation(..., restart=True) or `agentbus learning drop {self._name}`."
             )
 
-    def restored(self, saved: Saved, frozen: Weights) -> Model | None:
+    def restored(self, saved: Saved, frozen: Weights) -> GlobalModel | None:
         """Return the model of a saved run, or None if these are not its frozen arrays."""
         identity = saved.identity
         assert identity is not None
@@ -182,9 +184,9 @@ class Training:
             return None
         arrays = iter(frozen), iter(saved.weights)
         weights = [next(arrays[place not in places]) for place in range(len(identity.layout.forms))]
-        return Model(saved.number, weights, saved.server, identity)
+        return GlobalModel(saved.number, weights, saved.server, identity)
 
-    def upgraded(self, saved: Saved, before: Model) -> Model:
+    def upgraded(self, saved: Saved, before: GlobalModel) -> GlobalModel:
         """Return the model of a run that version 0.1 has saved. Its privacy is unknown."""
         layout, whole = before.layout, before.layout.whole()
         weights = list(saved.weights)
@@ -197,7 +199,7 @@ class Training:
             rounds=before.identity.rounds + saved.number,
         )
         self.account = self.account and self.account.plus(UNKNOWN)
-        return Model(saved.number, weights, tuple(layout.convert(each, whole) for each in saved.server), identity)
+        return GlobalModel(saved.number, weights, tuple(layout.convert(each, whole) for each in saved.server), identity)
 
 
 def _too_few_rounds(stage: Stage, made: int) -> str:

@@ -10,11 +10,11 @@ from typing import NamedTuple, Protocol
 
 import numpy as np
 
-from ._aggregation_rules import Combined, Rule, combine, mean
+from ._aggregation_rules import AggregationRule, Combined, combine, mean
 from ._codec import FIT, HIDE, to_weights
 from ._compression import Compression, for_layout
-from ._layout import Layout
-from ._learner_requests import Asker, Terms, Told, accept, all_trained
+from ._layout import ModelLayout
+from ._learner_requests import LearnerAnswer, LearnerClient, RoundLimits, accept, all_trained
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
 from ._weights import Forms, Vector, Weights, fault, flat
 from .privacy import Scheme
@@ -26,7 +26,7 @@ LARGE = 1 << 20
 """Bytes of weights that would hold up the event loop: the updates are combined in a thread."""
 
 
-class Begun(NamedTuple):
+class RoundInput(NamedTuple):
     """What a round begins with.
 
     Attributes:
@@ -48,14 +48,14 @@ class Begun(NamedTuple):
     at: Vector
     forms: Forms
     keys: Mapping[str, bytes]
-    layout: Layout = Layout((), (), ())
+    layout: ModelLayout = ModelLayout((), (), ())
     weights: Weights = ()
     outdated: Collection[str] = ()
     may_be_empty: bool = False
 
 
 @dataclass(slots=True)
-class Collected:
+class RoundResult:
     """What a round has brought.
 
     Attributes:
@@ -104,7 +104,7 @@ class Collected:
         )
 
 
-class Collecting(Protocol):
+class UpdateCollector(Protocol):
     """A way to new weights."""
 
     @property
@@ -112,25 +112,25 @@ class Collecting(Protocol):
         """How the learners compress their changes; empty: not at all."""
         ...
 
-    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+    async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
         """Has the learners train, and combines what they return."""
         ...
 
 
-class Open:
+class PlainCollector:
     """The coordinator sees each update."""
 
-    def __init__(self, rule: Rule, compress: Compression | None) -> None:
+    def __init__(self, rule: AggregationRule, compress: Compression | None) -> None:
         self._rule = rule
         self._compress = compress
         self.compression = "" if compress is None else compress.spec()
 
-    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
-        """See `Collecting`."""
+    async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
+        """See `UpdateCollector`."""
         updates: dict[str, Vector] = {}
         thawed: set[int] = set()
 
-        def judge(name: str, told: Told) -> tuple[str, str]:
+        def judge(name: str, told: LearnerAnswer) -> tuple[str, str]:
             try:
                 found = self._read(told, begun, name in begun.outdated)
             except ValueError as error:
@@ -146,7 +146,7 @@ class Open:
         heard = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated)
         names = sorted(heard.replies)
         if thawed or not (names or begun.may_be_empty):
-            return Collected(None, heard.outcomes, details=heard.details, thawed=thawed)
+            return RoundResult(None, heard.outcomes, details=heard.details, thawed=thawed)
         # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
         voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
         samples = {name: max(1, heard.replies[name].reply.samples) for name in names}
@@ -165,9 +165,9 @@ class Open:
             heard.outcomes[name] = REFUSED
             heard.details[name] = why
             del heard.replies[name]
-        return Collected(vector, heard.outcomes, means(heard.replies), heard.details)
+        return RoundResult(vector, heard.outcomes, means(heard.replies), heard.details)
 
-    def _read(self, told: Told, begun: Begun, outdated: bool) -> Vector | list[int] | str:
+    def _read(self, told: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
         layout = begun.layout
         if told.reply.thawed:
@@ -183,7 +183,7 @@ class Open:
         return fault(weights, begun.forms) or flat(weights)
 
 
-class Hidden:
+class SecureCollector:
     """The coordinator sees the sum of the updates only.
 
     Args:
@@ -197,8 +197,8 @@ class Hidden:
         self._scheme = scheme
         self._noise = noise
 
-    async def collect(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
-        """See `Collecting`."""
+    async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
+        """See `UpdateCollector`."""
         outdated = [name for name in begun.names if name in begun.outdated]
         if outdated and self._noise is not None:
             found = await self._sum(asker, begun._replace(names=sorted(set(begun.names) - set(outdated))), terms)
@@ -216,7 +216,7 @@ class Hidden:
             found.vector = None if found.thawed else begun.layout.convert(found.vector, whole)
         return found
 
-    async def _sum(self, asker: Asker, begun: Begun, terms: Terms) -> Collected:
+    async def _sum(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
         outcomes: dict[str, str] = dict.fromkeys(begun.names, "")
         scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
         trained = begun.layout.trained if set(begun.names).isdisjoint(begun.outdated) else None
@@ -227,9 +227,9 @@ class Hidden:
             else:
                 server = TwoSumsServer(scheme, begun.names, begun.at, trained)
         except ValueError as error:
-            return Collected(None, outcomes, failure=str(error))
+            return RoundResult(None, outcomes, failure=str(error))
         details: dict[str, str] = {}
-        fitted: Mapping[str, Told] = {}
+        fitted: Mapping[str, LearnerAnswer] = {}
         kind = scheme.kind
         # The training step must not end before enough learners for the scheme have replied.
         enough = terms.enough and max(terms.enough, getattr(scheme, "threshold", 2))
@@ -242,11 +242,11 @@ class Hidden:
             outcomes |= {name: outcome for name, outcome in heard.outcomes.items() if outcome != COUNTED}
             details |= heard.details
             if thawed := {at for told in heard.replies.values() for at in told.reply.thawed} & set(begun.layout.frozen):
-                return Collected(None, outcomes, details=details, thawed=thawed)
+                return RoundResult(None, outcomes, details=details, thawed=thawed)
             try:
                 server.take({name: bytes(told.data) for name, told in heard.replies.items()})
             except ValueError as error:
-                return Collected(None, outcomes, details=details, failure=str(error))
+                return RoundResult(None, outcomes, details=details, failure=str(error))
         total, samples = server.total()
         for name, why in server.left_out.items():
             outcomes[name] = outcomes[name] or REFUSED
@@ -254,9 +254,9 @@ class Hidden:
         outcomes |= dict.fromkeys(server.counted, COUNTED)
         replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
         if self._noise is None:
-            return Collected(begun.at + total / samples, outcomes, means(replies), details)
+            return RoundResult(begun.at + total / samples, outcomes, means(replies), details)
         vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
-        return Collected(vector, outcomes, means(replies), details)
+        return RoundResult(vector, outcomes, means(replies), details)
 
 
 def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:
@@ -271,7 +271,7 @@ def _vote(updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Vect
     return updates[0] if len(updates) == 1 else mean()(updates, samples, at).vector
 
 
-def means(replies: Mapping[str, Told]) -> dict[str, float]:
+def means(replies: Mapping[str, LearnerAnswer]) -> dict[str, float]:
     """The mean of each metric, by the samples of those that have it."""
     sums: dict[str, tuple[float, int]] = {}
     for name in sorted(replies):

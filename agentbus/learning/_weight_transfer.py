@@ -38,20 +38,20 @@ GONE_S = 5.0
 """Seconds without a piece after which the sender counts as gone."""
 
 
-class _Way(NamedTuple):
+class _SendWindow(NamedTuple):
     """How far a node has sent something to a subject, and how far it may."""
 
     at: int
     until: int
 
 
-class Depot:
+class WeightServer:
     """What one node has for others, and what it fetches: ``bus.shared(Depot)``."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._goods: dict[str, memoryview] = {}
-        self._ways: dict[str, _Way] = {}
+        self._ways: dict[str, _SendWindow] = {}
         self._fetching = 0
         bus.hear(full_name(FreightRequest), self._asked)
 
@@ -74,7 +74,7 @@ class Depot:
             if not self._bus.subjects.is_inbox(request.subject) or request.token not in self._goods:
                 continue
             way = self._ways.get(request.subject)
-            self._ways[request.subject] = _Way(request.at if way is None else way.at, request.until)
+            self._ways[request.subject] = _SendWindow(request.at if way is None else way.at, request.until)
             if way is None:
                 work = self._send(request.subject, request.token)
                 self._bus.loop.create_task(work, name=f"{self._bus.node}: send weights")

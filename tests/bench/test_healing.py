@@ -7,28 +7,28 @@ from typing import Any
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing._expected_result import Comparison
-from agentbus.demos.selfhealing._fault_outcomes import Outcome
-from agentbus.demos.selfhealing._plan import FAULTS, Plan
-from agentbus.demos.selfhealing._summary import Verdict
-from agentbus.demos.selfhealing._timeline import Injection, Timeline
+from agentbus.demos.selfhealing._expected_result import ScoreComparison
+from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
+from agentbus.demos.selfhealing._plan import FAULTS, HealingPlan
+from agentbus.demos.selfhealing._summary import HealingResult
+from agentbus.demos.selfhealing._timeline import Injection, RunTimeline
 from bench.healing import ARMS, Arm, Result, Spread, arguments
 
 
-def outcome(kind: str, recover_s: float | None, **facts: Any) -> Outcome:
+def outcome(kind: str, recover_s: float | None, **facts: Any) -> FaultOutcome:
     fault = Injection(kind=kind, at_s=1.0, victims=("agent-1",), shards=(0,))
-    return Outcome(fault=fault, from_s=1.0, detect_s=0.5, recover_s=recover_s, return_s=2.0, **facts)
+    return FaultOutcome(fault=fault, from_s=1.0, detect_s=0.5, recover_s=recover_s, return_s=2.0, **facts)
 
 
-def result(arm: str, outcomes: list[Outcome], **changes: Any) -> Result:
+def result(arm: str, outcomes: list[FaultOutcome], **changes: Any) -> Result:
     facts: dict[str, Any] = {
         "about": "",
         "elapsed_s": 1.0,
-        "timeline": Timeline(("agent-1",)),
+        "timeline": RunTimeline(("agent-1",)),
         "outcomes": outcomes,
-        "answer": Comparison(records=1, equal=1, lost=0, twice=0, differing=0),
+        "answer": ScoreComparison(records=1, equal=1, lost=0, twice=0, differing=0),
     }
-    return Result.of(next(one for one in ARMS if one.name == arm), Verdict(**{**facts, **changes}))
+    return Result.of(next(one for one in ARMS if one.name == arm), HealingResult(**{**facts, **changes}))
 
 
 def test_percentiles_are_values_that_were_seen() -> None:
@@ -50,12 +50,12 @@ def test_a_bar_that_is_met_and_one_that_is_missed() -> None:
 @pytest.mark.parametrize(
     ("answer", "says"),
     [
-        (Comparison(records=2, equal=1, lost=1, twice=0, differing=0), "1 records lost"),
-        (Comparison(records=2, equal=2, lost=0, twice=3, differing=0), "3 records counted twice"),
-        (Comparison(records=2, equal=1, lost=0, twice=0, differing=1), "1 records differ"),
+        (ScoreComparison(records=2, equal=1, lost=1, twice=0, differing=0), "1 records lost"),
+        (ScoreComparison(records=2, equal=2, lost=0, twice=3, differing=0), "3 records counted twice"),
+        (ScoreComparison(records=2, equal=1, lost=0, twice=0, differing=1), "1 records differ"),
     ],
 )
-def test_a_wrong_answer_is_a_miss(answer: Comparison, says: str) -> None:
+def test_a_wrong_answer_is_a_miss(answer: ScoreComparison, says: str) -> None:
     assert result("stop", [outcome("stop", 1.0)], answer=answer).misses() == [says]
 
 
@@ -74,7 +74,7 @@ def test_a_lease_that_a_live_holder_loses_is_a_miss_where_it_must_not() -> None:
 def test_every_arm_is_of_a_kind_that_the_demo_knows() -> None:
     assert {arm.kind for arm in ARMS} == set(FAULTS)
     assert len({arm.name for arm in ARMS}) == len(ARMS)
-    plan = Plan(records=np.zeros((1, 1)), source="nowhere")
+    plan = HealingPlan(records=np.zeros((1, 1)), source="nowhere")
     assert all(arm.lie.liars <= arm.liars < plan.agents / 2 for arm in ARMS)
 
 

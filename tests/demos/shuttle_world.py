@@ -5,12 +5,12 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from agentbus.demos.shuttle._half_space_trees import SEED, WINDOW, Forest, Ranges, masses
+from agentbus.demos.shuttle._half_space_trees import SEED, WINDOW, HalfSpaceForest, Ranges, masses
 
 
 def scores_of_one(records: NDArray[np.float64], seed: int = SEED) -> NDArray[np.float64]:
     """Window by window: scored against the window before, scaled by all windows before."""
-    forest = Forest(records.shape[1], seed)
+    forest = HalfSpaceForest(records.shape[1], seed)
     scores = np.zeros(len(records))
     table = ranges = None
     for first in range(0, len(records), WINDOW):

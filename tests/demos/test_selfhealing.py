@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from agentbus.demos.selfhealing._options import parse
-from agentbus.demos.selfhealing._plan import FAULTS, Plan
-from agentbus.demos.selfhealing._worker import Rules
+from agentbus.demos.selfhealing._plan import FAULTS, HealingPlan
+from agentbus.demos.selfhealing._worker import DemoPolicy
 from agentbus.faults import FAILED
 from agentbus.healing import HealingConfig, Known, Trouble
 from agentbus.healing._fault_knowledge import Knowledge
@@ -104,7 +104,7 @@ def test_who_seems_dead_again_and_again_begins_a_new_life() -> None:
     planned: list[list[str]] = []
     for at in range(config.escalate_after):
         planned.append(
-            [action.name for _, action in Rules().plan(fault, Known(knowledge, fault, float(at), "agent-2"))]
+            [action.name for _, action in DemoPolicy().plan(fault, Known(knowledge, fault, float(at), "agent-2"))]
         )
         knowledge.remember(FAILED, life, float(at))
     assert planned == [["rehost"], ["rehost"], ["rehost", "restart"]]
@@ -112,6 +112,6 @@ def test_who_seems_dead_again_and_again_begins_a_new_life() -> None:
 
 @pytest.mark.parametrize("agents", [4, 5, 12, 64])
 def test_those_behind_the_relay_are_never_the_greater_part(agents: int) -> None:
-    plan = Plan(records=np.zeros((1, 1)), source="nowhere", agents=agents)
+    plan = HealingPlan(records=np.zeros((1, 1)), source="nowhere", agents=agents)
     assert 0 < len(plan.behind) < agents / 2
     assert set(plan.behind) < set(plan.names)

@@ -8,10 +8,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from agentbus.demos.selfhealing._expected_result import Ledger, PlainLoop, compare
+from agentbus.demos.selfhealing._expected_result import CommitTracker, PlainLoop, compare
 from agentbus.demos.selfhealing._scoring import Floats, Scoring, pack, scores_of, unpack
-from agentbus.demos.selfhealing._timeline import What
-from agentbus.demos.selfhealing._worker import Mischief
+from agentbus.demos.selfhealing._timeline import RunEventKind
+from agentbus.demos.selfhealing._worker import Misbehavior
 from agentbus.peers import PeerId
 from agentbus.sharding import Claim, Segment
 
@@ -107,9 +107,9 @@ def test_what_is_lost_double_or_wrong_is_counted_by_the_record() -> None:
 
 class Told:
     def __init__(self) -> None:
-        self.facts: list[tuple[What, dict[str, Any]]] = []
+        self.facts: list[tuple[RunEventKind, dict[str, Any]]] = []
 
-    def __call__(self, what: What, **facts: Any) -> None:
+    def __call__(self, what: RunEventKind, **facts: Any) -> None:
         self.facts.append((what, facts))
 
 
@@ -131,7 +131,7 @@ def claim(name: str, token: int, rewind_to: int = 0) -> Claim:
 
 def test_the_ledger_tells_what_is_right_and_what_became_void() -> None:
     plain, told = loop(shards=1), Told()
-    ledger = Ledger(plain, 1, told)
+    ledger = CommitTracker(plain, 1, told)
     ledger.read(0, 1, claim("a", 1))
     ledger.read(0, 2, segment(plain, 1, 0, 0, 2))
     ledger.read(0, 3, segment(plain, 1, 2, 2, 3, results=(bytes(319) + b"\x01",)))
@@ -140,11 +140,11 @@ def test_the_ledger_tells_what_is_right_and_what_became_void() -> None:
     ledger.read(0, 6, segment(plain, 2, 2, 2, 3, digest=hashlib.sha256(b"poison").digest()))
     ledger.read(0, 7, None)
     assert [(what, facts["who"], facts["records"], facts.get("right")) for what, facts in told.facts] == [
-        (What.CLAIMED, "a", 0, None),
-        (What.COMMITTED, "a", 80, True),
-        (What.COMMITTED, "a", 40, False),
-        (What.CLAIMED, "b", 40, None),
-        (What.COMMITTED, "b", 40, False),
+        (RunEventKind.CLAIMED, "a", 0, None),
+        (RunEventKind.COMMITTED, "a", 80, True),
+        (RunEventKind.COMMITTED, "a", 40, False),
+        (RunEventKind.CLAIMED, "b", 40, None),
+        (RunEventKind.COMMITTED, "b", 40, False),
     ]
     assert ledger.committed == 3
     assert ledger.inputs(0) == [1, 2, 3]
@@ -155,7 +155,7 @@ def test_the_ledger_tells_what_is_right_and_what_became_void() -> None:
 def test_a_liar_changes_the_share_that_it_is_told_to_and_only_of_its_own() -> None:
     batch = pack(0, 0, records(2000))
     right = np.linspace(0.0, 0.4, 2000).astype("<f8").tobytes()
-    mischief = Mischief()
+    mischief = Misbehavior()
     assert mischief.results(batch, right, own=True) == right
     mischief.lie({"share": 0.1, "poison": False, "accuse": False})
     told = mischief.results(batch, right, own=True)
@@ -167,7 +167,7 @@ def test_a_liar_changes_the_share_that_it_is_told_to_and_only_of_its_own() -> No
 
 
 def test_a_poisoner_saves_another_state_and_scores_right() -> None:
-    scoring, mischief = Scoring(3), Mischief()
+    scoring, mischief = Scoring(3), Misbehavior()
     state = scoring.begin(0)
     scoring.step(state, pack(0, 0, records(100)))
     mischief.lie({"share": 1.0, "poison": True, "accuse": False})

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.demos._child_processes import Crew, MemberFailed
+from agentbus.demos._child_processes import ChildProcesses, MemberFailed
 from tests.examples.programs import ROOT, until
 
 CHILD = """
@@ -45,8 +45,8 @@ class Heard:
         return found[-1]
 
 
-def crew(folder: Path, heard: Heard, child: str = CHILD) -> Crew:
-    return Crew(lambda name: [sys.executable, "-c", child, name], folder, heard, restart_s=0.01)
+def crew(folder: Path, heard: Heard, child: str = CHILD) -> ChildProcesses:
+    return ChildProcesses(lambda name: [sys.executable, "-c", child, name], folder, heard, restart_s=0.01)
 
 
 def alive(process: int) -> bool:

@@ -9,21 +9,21 @@ import numpy as np
 from rich.console import Console
 from rich.live import Live
 
-from agentbus.demos.selfhealing._plan import Plan
-from agentbus.demos.selfhealing._recorder import Recorder
-from agentbus.demos.selfhealing._screen import Picture
-from agentbus.demos.selfhealing._timeline import What
+from agentbus.demos.selfhealing._plan import HealingPlan
+from agentbus.demos.selfhealing._recorder import RunRecorder
+from agentbus.demos.selfhealing._screen import HealingLiveView
+from agentbus.demos.selfhealing._timeline import RunEventKind
 
 
 async def test_the_live_view_shows_agents_and_news_as_they_come(monkeypatch) -> None:
-    plan = Plan(records=np.zeros((1, 2)), source="nothing", agents=4)
+    plan = HealingPlan(records=np.zeros((1, 2)), source="nothing", agents=4)
     out = io.StringIO()
     console = Console(file=out, force_terminal=True, width=120, height=40)
     with Live(console=console, auto_refresh=False) as live:
-        recorder = Recorder(plan.names, Picture(live, plan))
+        recorder = RunRecorder(plan.names, HealingLiveView(live, plan))
         later = asyncio.get_running_loop().time() + 1.0
         monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: later, raising=False)
-        recorder.add(What.CLAIMED, who="agent-2", shard=3)
+        recorder.add(RunEventKind.CLAIMED, who="agent-2", shard=3)
         shown = out.getvalue()
     assert "agent-4" in shown
     assert "agent-2 now works on shard 3" in shown

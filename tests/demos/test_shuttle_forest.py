@@ -15,11 +15,11 @@ from agentbus.demos.shuttle._half_space_trees import (
     SIZE_LIMIT,
     TREES,
     WINDOW,
-    Forest,
+    HalfSpaceForest,
     Ranges,
     masses,
 )
-from agentbus.demos.shuttle._reference_window import Book, profile_of
+from agentbus.demos.shuttle._reference_window import ProfileCollector, profile_of
 from agentbus.demos.shuttle._summary import roc_auc
 from agentbus.demos.shuttle._telemetry import load
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Batch, Profile
@@ -32,13 +32,13 @@ def records(count: int, channels: int = 3) -> np.ndarray:
 
 def test_equal_seeds_make_equal_trees() -> None:
     data = records(100)
-    one, same, other = (Forest(3, seed).walk(data)[-1] for seed in (1, 1, 2))
+    one, same, other = (HalfSpaceForest(3, seed).walk(data)[-1] for seed in (1, 1, 2))
     assert (one == same).all()
     assert (one != other).any()
 
 
 def test_a_path_goes_from_parent_to_child() -> None:
-    paths = Forest(3).walk(records(50))
+    paths = HalfSpaceForest(3).walk(records(50))
     assert len(paths) == HEIGHT + 1
     assert (paths[0] == 0).all()
     for above, below in pairwise(paths):
@@ -48,7 +48,7 @@ def test_a_path_goes_from_parent_to_child() -> None:
 
 
 def test_the_masses_are_what_counting_each_node_gives() -> None:
-    forest = Forest(3)
+    forest = HalfSpaceForest(3)
     paths = forest.walk(records(WINDOW))
     table = masses(forest.count(paths))
     counted = np.zeros((TREES, NODES), dtype=np.int64)
@@ -59,7 +59,7 @@ def test_the_masses_are_what_counting_each_node_gives() -> None:
 
 
 def test_the_score_is_the_papers() -> None:
-    forest = Forest(3)
+    forest = HalfSpaceForest(3)
     table = masses(forest.count(forest.walk(records(WINDOW))))
     paths = forest.walk(np.array([[0.1, 0.2, 0.3], [9.0, -9.0, 9.0]]))
     for record, score in enumerate(forest.score(paths, table)):
@@ -74,10 +74,10 @@ def test_the_score_is_the_papers() -> None:
 
 
 def test_profiles_of_parts_add_up_to_the_whole() -> None:
-    forest = Forest(3)
+    forest = HalfSpaceForest(3)
     data = records(WINDOW)
     whole = forest.count(forest.walk(data))
-    book = Book()
+    book = ProfileCollector()
     parts = np.array_split(data, 4)
     for number in (2, 0, 3, 1):
         batch = Batch(window=0, part=number, parts=4)
@@ -91,7 +91,7 @@ def test_profiles_of_parts_add_up_to_the_whole() -> None:
 
 
 def test_a_book_counts_a_profile_once_and_ignores_other_windows() -> None:
-    book = Book()
+    book = ProfileCollector()
     part = Profile(window=0, part=0, parts=2, leaves=bytes(2 * TREES * LEAVES), low=[0.0], high=[1.0])
     assert not book.add(part)
     assert not book.add(part)

@@ -8,7 +8,7 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Refused, TooFewReplies
 from agentbus.learning import Federation, Update, masks
-from agentbus.learning._weight_transfer import PIECE, Depot
+from agentbus.learning._weight_transfer import PIECE, WeightServer
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryTransport
 
@@ -170,11 +170,11 @@ async def test_false_large_answer_is_refused(size, monkeypatch):
         freight.size = size
         return freight
 
-    offered = Depot.offer
+    offered = WeightServer.offer
     async with Node("memory://false-answers", agents={"a": Adds(1)}), Node("memory://false-answers") as node:
         rounds = Federation(node, [np.zeros(PIECE)], name="toys", grace_s=0.1).rounds(2)
         assert (await anext(rounds)).left_out == {}
-        monkeypatch.setattr(Depot, "offer", offer)
+        monkeypatch.setattr(WeightServer, "offer", offer)
         with pytest.raises(TooFewReplies, match="no update could be used: a: "):
             await anext(rounds)
 

@@ -9,7 +9,7 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning._aggregation_rules import Combined, clipped, combine, mean, median, multi_krum, trimmed_mean
 from agentbus.learning._compression import Residual, eight_bit, for_layout, top_k
-from agentbus.learning._layout import Layout, NamedWeights, arrange, digest
+from agentbus.learning._layout import ModelLayout, NamedWeights, arrange, digest
 from agentbus.learning._server_optimizers import adam, momentum, optimize
 
 
@@ -23,7 +23,7 @@ def model(weight=0.0, variance=1.0, batches=0):
     return NamedWeights(arrays, statistics=["running_var"], frozen=["body"])
 
 
-LAYOUT = Layout.of(model())
+LAYOUT = ModelLayout.of(model())
 AT = LAYOUT.vector(model())
 
 
@@ -32,13 +32,13 @@ def test_named_weights_are_a_list_whose_copies_keep_the_kinds():
     assert isinstance(weights, list)
     assert weights.kinds == ("statistic", "frozen", "trained", "counter")
     for same in (weights.copy(), copy.deepcopy(weights), pickle.loads(pickle.dumps(weights))):
-        assert Layout.of(same) == LAYOUT
+        assert ModelLayout.of(same) == LAYOUT
 
 
 def test_named_weights_that_were_extended_count_as_a_plain_list():
     weights = model()
     weights.append(np.zeros(2, bool))
-    assert Layout.of(weights).kinds == ("trained", "trained", "trained", "counter", "counter")
+    assert ModelLayout.of(weights).kinds == ("trained", "trained", "trained", "counter", "counter")
 
 
 @pytest.mark.parametrize(
@@ -56,8 +56,8 @@ def test_named_weights_refuse_bad_input(named, kinds, error):
 
 
 def test_layout_survives_json():
-    for layout in (LAYOUT, Layout.of([np.zeros(())], local_statistics=True)):
-        assert Layout.from_json(layout.to_json()) == layout
+    for layout in (LAYOUT, ModelLayout.of([np.zeros(())], local_statistics=True)):
+        assert ModelLayout.from_json(layout.to_json()) == layout
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_layout_survives_json():
 )
 def test_layout_refuses_invalid_json(text):
     with pytest.raises(ValueError, match=r"Expecting|Kind|description"):
-        Layout.from_json(text)
+        ModelLayout.from_json(text)
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_arrays_with_a_common_name_at_another_position_are_refused():
 
 def test_vector_omits_frozen_arrays_and_local_statistics():
     assert LAYOUT.vector(model(2, 3, 4)).tolist() == [3, 2, 2, 4]
-    local = Layout.of(model(), local_statistics=True)
+    local = ModelLayout.of(model(), local_statistics=True)
     assert (local.vector(model(2, 3, 4)).tolist(), local.trained) == ([2, 2], None)
     assert digest(local.model(np.array([5.0, 5.0]), model(2, 3, 4))) == digest(model(5, 3, 4))
 
@@ -104,8 +104,8 @@ def test_frozen_array_that_changes_is_thawed():
 
 
 def test_plain_list_adopts_the_kinds_of_a_model_with_the_same_shapes():
-    assert Layout.of(list(model())).adopt(LAYOUT) == LAYOUT
-    assert Layout.of([np.zeros(1)]).adopt(LAYOUT).names == ()
+    assert ModelLayout.of(list(model())).adopt(LAYOUT) == LAYOUT
+    assert ModelLayout.of([np.zeros(1)]).adopt(LAYOUT).names == ()
 
 
 def test_mean_averages_statistics_and_counters_by_samples():

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from agentbus.learning._aggregation_rules import FAR, SPARE
 from agentbus.learning._codec import LearnerHere
-from agentbus.learning._federation import Reports
+from agentbus.learning._federation import ExclusionReporter
 from agentbus.learning._model import COUNTED, LATE, REFUSED
 
 
 def reported(*rounds: tuple[str, str]) -> list[tuple[int, bool]]:
     """The rounds with a report of a learner, of which each round has an outcome and its cause; and whether it ends the
     fault."""
-    reports, there = Reports("toys"), {"a": LearnerHere(node="n", epoch=1)}
+    reports, there = ExclusionReporter("toys"), {"a": LearnerHere(node="n", epoch=1)}
     return [
         (number, fault.recovered)
         for number, (outcome, why) in enumerate(rounds, 1)

@@ -8,7 +8,16 @@ import numpy as np
 import pytest
 
 from agentbus.errors import ConfigurationError
-from agentbus.learning._aggregation_rules import FAR, SPARE, Rule, clipped, mean, median, multi_krum, trimmed_mean
+from agentbus.learning._aggregation_rules import (
+    FAR,
+    SPARE,
+    AggregationRule,
+    clipped,
+    mean,
+    median,
+    multi_krum,
+    trimmed_mean,
+)
 
 ALL = [mean(), median(), trimmed_mean(0.2), multi_krum(2), clipped(1.0)]
 LONG = 30_001
@@ -142,7 +151,7 @@ def test_rules_are_shown_as_they_are_written():
         lambda: clipped("1"),  # type: ignore[arg-type]
     ],
 )
-def test_rules_refuse_wrong_arguments(wrong: Callable[[], Rule]):
+def test_rules_refuse_wrong_arguments(wrong: Callable[[], AggregationRule]):
     with pytest.raises(ConfigurationError):
         wrong()
 

@@ -22,9 +22,9 @@ from agentbus.learning import (
     noise,
     trimmed_mean,
 )
-from agentbus.learning._identity import CALLS_KEPT, Call, Identity
-from agentbus.learning._layout import Layout
-from agentbus.learning.standby import Post, Saved
+from agentbus.learning._identity import CALLS_KEPT, RoundsCall, RunIdentity
+from agentbus.learning._layout import ModelLayout
+from agentbus.learning.standby import CoordinatorFailover, Saved
 
 from .toys import Adds, Judges, interrupt, numbers, simulate
 
@@ -218,7 +218,7 @@ def test_copy_that_starts_between_two_calls_does_not_stop_the_program(dies):
         await numbers(federation, 3, step=100)
         copy = asyncio.create_task(three_calls(toys(await sim.node("other"), enough=1)))
         await sim.sleep(2.0)
-        async with Post(node, "toys") as post:
+        async with CoordinatorFailover(node, "toys") as post:
             record = await post.newest()
         assert (record.has_progress, record.finished, record.identity.call_count) == (True, False, 1)
         if dies:
@@ -285,13 +285,13 @@ def test_server_optimizer_keeps_its_state_between_calls(server):
 
 
 def test_identity_records_a_bounded_number_of_calls():
-    layout = Layout.of(START)
-    identity = Identity(start_hash=b"", start_layout=layout, settings={}, layout=layout)
+    layout = ModelLayout.of(START)
+    identity = RunIdentity(start_hash=b"", start_layout=layout, settings={}, layout=layout)
     for index in range(CALLS_KEPT + 5):
-        identity = identity.with_call(index, Call.of(f'{{"step": {index}}}'))
+        identity = identity.with_call(index, RoundsCall.of(f'{{"step": {index}}}'))
     assert len(identity.calls) == CALLS_KEPT
     assert identity.call(4) is None
-    assert identity.call(5) == Call.of('{"step": 5}')._replace(plan="")
+    assert identity.call(5) == RoundsCall.of('{"step": 5}')._replace(plan="")
     assert identity.call(CALLS_KEPT + 4).plan == f'{{"step": {CALLS_KEPT + 4}}}'
 
 
@@ -350,7 +350,7 @@ def test_run_without_an_identity_continues_with_an_infinite_epsilon():
             return Update([weights[0], weights[1] + 0.25])
 
     async def work(_, node):
-        async with Post(node, "toys") as post:
+        async with CoordinatorFailover(node, "toys") as post:
             await post.take()
             await post.save(Saved(2, [np.full(2, 7.0), np.ones(3)], (np.array([0.0, 0.0, 2.0, 2.0, 2.0]),)))
         with pytest.raises(ConfigurationError, match="has 2 arrays"):

@@ -12,8 +12,8 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Conflict, ContentNotFound
 from agentbus.learning._weights import Array
-from agentbus.learning.standby import Post, Saved
-from agentbus.learning.standby._run_store import Records
+from agentbus.learning.standby import CoordinatorFailover, Saved
+from agentbus.learning.standby._run_store import RunStore
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
@@ -39,7 +39,7 @@ def state(number: int) -> Saved:
 async def test_a_run_that_has_ended_is_followed_by_a_new_one(url: str) -> None:
     async with Node(url) as node:
         for _ in range(3):
-            async with Post(node, "digits") as post:
+            async with CoordinatorFailover(node, "digits") as post:
                 assert await post.take() is None
                 await post.save(state(1))
                 await post.finish(state(2))
@@ -47,20 +47,20 @@ async def test_a_run_that_has_ended_is_followed_by_a_new_one(url: str) -> None:
 
 async def test_a_run_that_was_left_goes_on_from_its_last_round(url: str) -> None:
     async with Node(url) as node:
-        async with Post(node, "digits") as post:
+        async with CoordinatorFailover(node, "digits") as post:
             await post.take()
             await post.save(state(1))
             await post.save(state(2))
-        async with Post(node, "digits") as post:
+        async with CoordinatorFailover(node, "digits") as post:
             saved = await post.take()
             assert same(saved, 2)
             assert saved is not None
             assert saved.server[0].tolist() == [0.5]
-        async with Post(node, "others") as post:
+        async with CoordinatorFailover(node, "others") as post:
             assert await post.take() is None
 
 
-async def work(post: Post, rounds: int, *, pause_s: float = 0.0, done: list[int] | None = None) -> Saved:
+async def work(post: CoordinatorFailover, rounds: int, *, pause_s: float = 0.0, done: list[int] | None = None) -> Saved:
     """A coordinator: each round adds one to the weights."""
     async with post:
         while True:
@@ -82,7 +82,7 @@ async def work(post: Post, rounds: int, *, pause_s: float = 0.0, done: list[int]
 async def test_others_stand_by_and_get_the_final_weights(url: str) -> None:
     done: list[int] = []
     async with Node(url) as one, Node(url) as two:
-        posts = [Post(node, "digits") for node in (one, one, two)]
+        posts = [CoordinatorFailover(node, "digits") for node in (one, one, two)]
         for _ in range(3):  # a second run is the second one for all
             ends = await asyncio.gather(*(work(post, 5, done=done) for post in posts))
             assert all(same(saved, 5, finished=True) for saved in ends)
@@ -94,9 +94,9 @@ def test_a_killed_coordinator_is_replaced(membership: bool) -> None:
     async def scenario(sim: Simulation) -> None:
         nodes = [await sim.node(name, agents=[Membership()] if membership else []) for name in "ab"]
         done: list[int] = []
-        first = asyncio.create_task(work(Post(nodes[0], "digits"), 10**9, pause_s=0.1, done=done))
+        first = asyncio.create_task(work(CoordinatorFailover(nodes[0], "digits"), 10**9, pause_s=0.1, done=done))
         await sim.sleep(1.0)
-        second = asyncio.create_task(work(Post(nodes[1], "digits"), 100, pause_s=0.1, done=done))
+        second = asyncio.create_task(work(CoordinatorFailover(nodes[1], "digits"), 100, pause_s=0.1, done=done))
         await sim.sleep(5.0)
         sim.crash("a")
         first.cancel()
@@ -113,9 +113,9 @@ def test_a_killed_coordinator_is_replaced(membership: bool) -> None:
 def test_a_coordinator_that_is_cancelled_is_replaced_at_once() -> None:
     async def scenario(sim: Simulation) -> None:
         nodes = [await sim.node(name) for name in "ab"]
-        first = asyncio.create_task(work(Post(nodes[0], "digits"), 100, pause_s=1.0))
+        first = asyncio.create_task(work(CoordinatorFailover(nodes[0], "digits"), 100, pause_s=1.0))
         await sim.sleep(1.5)
-        second = asyncio.create_task(work(Post(nodes[1], "digits"), 3))
+        second = asyncio.create_task(work(CoordinatorFailover(nodes[1], "digits"), 3))
         await sim.sleep(1.1)
         first.cancel()
         left_s = sim.now()
@@ -134,20 +134,20 @@ def large(number: int) -> Saved:
     return Saved(number, model(float(number), LARGE))
 
 
-async def stand_by(post: Post) -> Saved | None:
+async def stand_by(post: CoordinatorFailover) -> Saved | None:
     async with post:
         return await post.take()
 
 
 async def test_large_weights_go_by_the_content_store(url: str, tmp_path: Path) -> None:
     async with Node(url, content=tmp_path / "one") as one, Node(url, content=tmp_path / "two") as two:
-        async with Post(one, "digits") as post:
+        async with CoordinatorFailover(one, "digits") as post:
             assert await post.take() is None
             for number in range(1, 5):
                 await post.save(large(number))
-        async with Post(two, "digits") as post:  # the newest was saved when the post was left
+        async with CoordinatorFailover(two, "digits") as post:  # the newest was saved when the post was left
             assert same(await post.take(), 4)
-            waiting = asyncio.create_task(stand_by(other := Post(one, "digits")))
+            waiting = asyncio.create_task(stand_by(other := CoordinatorFailover(one, "digits")))
             await post.save(large(5))
             await until(lambda: fetched(other) == 5)
             await post.finish(large(6))
@@ -157,10 +157,10 @@ async def test_large_weights_go_by_the_content_store(url: str, tmp_path: Path) -
 
 async def test_large_weights_that_are_on_no_machine_that_is_there(url: str, tmp_path: Path) -> None:
     async with Node(url, content=tmp_path / "two") as two:
-        async with Node(url, content=tmp_path / "one") as one, Post(one, "digits") as post:
+        async with Node(url, content=tmp_path / "one") as one, CoordinatorFailover(one, "digits") as post:
             await post.take()
             await post.save(large(1))
-        async with Post(two, "digits") as post:
+        async with CoordinatorFailover(two, "digits") as post:
             with pytest.raises(ContentNotFound) as caught:
                 await post.take()
             assert "after round 1. Start a node on the machine" in caught.value.__notes__[0]
@@ -173,21 +173,21 @@ async def test_weights_that_are_lost_with_their_machine_are_made_again(
     url: str, tmp_path: Path, finished: bool
 ) -> None:
     async with Node(url, content=tmp_path / "one") as one, Node(url, content=tmp_path / "two") as two:
-        async with Post(one, "digits") as post:
+        async with CoordinatorFailover(one, "digits") as post:
             await post.take()
             await post.save(large(1))
-            waiting = asyncio.create_task(stand_by(other := Post(two, "digits")))
+            waiting = asyncio.create_task(stand_by(other := CoordinatorFailover(two, "digits")))
             await until(lambda: fetched(other) == 1)
             async with Node(url, content=tmp_path / "lost") as lost:
                 address = await lost.content.put(b"weights")
             bucket = await Bucket.open(one.transport, "checkpoints", realm="default")
-            records = Records(bucket, "digits.learning", one.log)
+            records = RunStore(bucket, "digits.learning", one.log)
             newest = (await records.read())[-1]
             await records.write(replace(newest, number=2, content=address, finished=finished))
         assert same(await waiting, 1)
 
 
-def fetched(post: Post) -> int:
+def fetched(post: CoordinatorFailover) -> int:
     """The round whose weights a post has fetched ahead of time."""
     numbers = vars(post).get("_large")
     return numbers.copy.number if numbers else 0
@@ -216,7 +216,7 @@ class Program:
         self.node = node
         self._sim = sim
         self._runs = runs
-        self._post = Post(node, "digits")
+        self._post = CoordinatorFailover(node, "digits")
         self.task = asyncio.create_task(self._work())
 
     async def _work(self) -> list[int]:
@@ -233,7 +233,7 @@ class Program:
                 except Conflict:
                     continue
 
-    async def _round(self, post: Post, saved: Saved | None) -> Saved:
+    async def _round(self, post: CoordinatorFailover, saved: Saved | None) -> Saved:
         weights = saved.weights[0].copy() if saved else np.zeros(ROUNDS, np.int64)
         number, mine, run = saved.number + 1 if saved else 1, self._sim.rng.getrandbits(62), self._runs[-1]
         await self._sim.sleep(self._sim.rng.uniform(0.0, 2.0))

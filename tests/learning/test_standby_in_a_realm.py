@@ -10,7 +10,7 @@ import pytest
 
 from agentbus.errors import Unauthorized
 from agentbus.learning import Federation, drop_run, list_runs, noise
-from agentbus.learning.standby import Post, Saved
+from agentbus.learning.standby import CoordinatorFailover, Saved
 from tests.security.realms.world import World
 
 from .toys import Adds, interrupt
@@ -31,7 +31,7 @@ async def test_a_coordinator_is_enrolled_for_the_name_of_its_federation(world: W
         world.node("two", names=("digits", "c2")) as two,
         world.node("three", names=("c3",)) as three,
     ):
-        async with Post(one, "digits") as first, Post(two, "digits") as second:
+        async with CoordinatorFailover(one, "digits") as first, CoordinatorFailover(two, "digits") as second:
             assert await first.take() is None
             await first.save(Saved(1, [np.zeros(3)]))
             await one.abort()
@@ -40,7 +40,7 @@ async def test_a_coordinator_is_enrolled_for_the_name_of_its_federation(world: W
             assert saved.number == 1
             await second.finish(Saved(2, [np.zeros(3)]))
         assert "permission" not in two.transport.statistics().errors  # type: ignore[attr-defined]
-        async with Post(three, "digits") as post:
+        async with CoordinatorFailover(three, "digits") as post:
             with pytest.raises(Unauthorized, match=r"'three' may not coordinate .* --agent digits"):
                 await post.take()
 

@@ -23,10 +23,10 @@ from agentbus.observability._log_setup import configure
 from agentbus.observability._terminal import json_text
 
 from ._html_report import page
-from ._options import Plan, parse
-from ._run_history import Story
+from ._options import LearningPlan, parse
+from ._run_history import LearningHistory
 from ._runner import perform
-from ._screen import INTRODUCTION, Lines, Picture, show_result
+from ._screen import INTRODUCTION, LearningLiveView, LearningLog, show_result
 
 
 def main() -> int:
@@ -38,15 +38,15 @@ def run(options: Namespace) -> int:
     """Runs the demo; returns the exit status."""
     configure("error")
     console = open_console()
-    plan = Plan(
+    plan = LearningPlan(
         agents=options.agents, rounds=options.rounds, seed=options.seed, pace=options.pace, secure=options.secure
     )
 
-    async def work(folder: Path) -> Story:
-        with open_screen(console, json=options.json, lines=Lines(console), live=Picture) as screen:
+    async def work(folder: Path) -> LearningHistory:
+        with open_screen(console, json=options.json, lines=LearningLog(console), live=LearningLiveView) as screen:
             return await perform(plan, folder, screen)
 
-    def finish(history: Story) -> bool:
+    def finish(history: LearningHistory) -> bool:
         report: Path = options.report.absolute()
         report.write_text(page(history), "utf-8")
         if options.json:

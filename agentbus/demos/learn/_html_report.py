@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from agentbus.observability._charts import FAINT, GRID, INK, Canvas, html_page
 
-from ._run_history import Story, Track
+from ._run_history import LearnerHistory, LearningHistory
 
 WIDTH, LEFT, RIGHT, TOP = 1100.0, 190.0, 170.0, 44.0
 HEIGHT, LANE = 360.0, 22.0
@@ -17,14 +17,14 @@ TOGETHER = 0.09
 """Learners that leave or come back within that share of the time are told of together."""
 
 
-class Drawing:
+class AccuracyPlot:
     """One plot.
 
     Args:
         story: what happened.
     """
 
-    def __init__(self, story: Story) -> None:
+    def __init__(self, story: LearningHistory) -> None:
         self._story = story
         self._end_s = max(story.end_s, 1.0)
         self._bottom = TOP + HEIGHT
@@ -100,7 +100,7 @@ class Drawing:
             self._canvas.text(WIDTH - RIGHT + 8, y + 19, above, fill=FAINT, size=11)
             self._canvas.text(WIDTH - RIGHT + 8, y + 32, below, fill=FAINT, size=11)
 
-    def _curve(self, name: str, track: Track) -> None:
+    def _curve(self, name: str, track: LearnerHistory) -> None:
         """The accuracy: a line for each time that the learner was there, a cross where it was killed, a dot where it
         came back."""
         colour, width = self._colours.get(name, STAYS), 2.2 if name in self._colours else 1.5
@@ -128,7 +128,7 @@ class Drawing:
         self._canvas.text(LEFT, y, "when it was there", bold=True)
         self._canvas.text(WIDTH - RIGHT + 8, y, "reads at the end", bold=True)
 
-    def _lane(self, name: str, track: Track, y: float) -> None:
+    def _lane(self, name: str, track: LearnerHistory, y: float) -> None:
         colour = self._colours.get(name, STAYS)
         self._canvas.text(12, y + 14, name)
         self._canvas.text(92, y + 14, " ".join(map(str, track.digits)), fill=FAINT)
@@ -155,7 +155,7 @@ def _groups(times: Sequence[float], near_s: float) -> list[list[float]]:
     return groups
 
 
-def page(story: Story) -> str:
+def page(story: LearningHistory) -> str:
     """The whole file."""
     plan = story.plan
     return html_page(
@@ -164,7 +164,7 @@ def page(story: Story) -> str:
         f"{plan.rounds} rounds of training, it sends its model to the others and continues with the average of their "
         f"models and its own. There is no coordinator. {len(plan.leavers)} learners are killed during the run (&#215;) "
         "and come back (&#9679;). Accuracy is measured on new images that no learner has trained on.</p>\n"
-        f"{Drawing(story).svg()}"
+        f"{AccuracyPlot(story).svg()}"
         "<p>Images: Optical Recognition of Handwritten Digits, by E. Alpaydin and C. Kaynak, "
         '<a href="https://doi.org/10.24432/C50P49">UCI Machine Learning Repository</a> (CC BY 4.0).</p>',
     )

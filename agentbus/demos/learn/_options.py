@@ -17,7 +17,7 @@ LEAVE_AT, AWAY = 0.35, 0.15
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class LearningPlan:
     """See `options`."""
 
     agents: int = 9

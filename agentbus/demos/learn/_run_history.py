@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import Any, NamedTuple
 
-from ._options import Plan
+from ._options import LearningPlan
 
 
-class Round(NamedTuple):
+class RoundReport(NamedTuple):
     """A round, as one learner has told it.
 
     Attributes:
@@ -39,7 +39,7 @@ class Absence:
 
 
 @dataclass(slots=True)
-class Track:
+class LearnerHistory:
     """One learner's way.
 
     Attributes:
@@ -50,7 +50,7 @@ class Track:
     """
 
     digits: Sequence[int]
-    rounds: list[Round] = field(default_factory=list[Round])
+    rounds: list[RoundReport] = field(default_factory=list[RoundReport])
     absences: list[Absence] = field(default_factory=list[Absence])
     finished: bool = False
 
@@ -65,7 +65,7 @@ class Track:
         return self.rounds[-1].accuracy if self.rounds else 0.0
 
 
-class Story:
+class LearningHistory:
     """A run so far.
 
     Args:
@@ -80,9 +80,9 @@ class Story:
         closed: whether what is told no longer counts: the processes end.
     """
 
-    def __init__(self, plan: Plan, digits: Mapping[str, Sequence[int]]) -> None:
+    def __init__(self, plan: LearningPlan, digits: Mapping[str, Sequence[int]]) -> None:
         self.plan = plan
-        self.tracks = {name: Track(digits[name]) for name in plan.names}
+        self.tracks = {name: LearnerHistory(digits[name]) for name in plan.names}
         self.alone: dict[str, float] = {}
         self.together = 0.0
         self.end_s = 0.0
@@ -106,11 +106,11 @@ class Story:
             track.absences[-1].until_s = at_s
         if word == "round":
             numbers = facts["number"], facts["loss"], facts["accuracy"]
-            track.rounds.append(Round(at_s, *numbers, facts["counted"], facts["left_out"]))
+            track.rounds.append(RoundReport(at_s, *numbers, facts["counted"], facts["left_out"]))
         else:
             track.finished = True
             if not track.rounds or track.rounds[-1].number < self.plan.rounds:
-                track.rounds.append(Round(at_s, self.plan.rounds, None, facts["accuracy"]))
+                track.rounds.append(RoundReport(at_s, self.plan.rounds, None, facts["accuracy"]))
         return True
 
     @property

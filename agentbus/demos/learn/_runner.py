@@ -9,27 +9,27 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
-from agentbus.demos._child_processes import Crew
+from agentbus.demos._child_processes import ChildProcesses
 from agentbus.demos._runner import Stalled
 from agentbus.testing import Cluster
 
 from ._digits import Images, accuracy, load, parts, start, train
-from ._options import REALM, Plan
-from ._run_history import Story
+from ._options import REALM, LearningPlan
+from ._run_history import LearningHistory
 
 STALLED_S = 90.0
 """Seconds without a word from any learner after which a run has failed."""
 
 
-class Screen(Protocol):
+class LearningScreen(Protocol):
     """What shows a run."""
 
-    def show(self, story: Story) -> None:
+    def show(self, story: LearningHistory) -> None:
         """Shows it: something has happened."""
         ...
 
 
-async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
+async def perform(plan: LearningPlan, folder: Path, screen: LearningScreen) -> LearningHistory:
     """Runs a plan.
 
     Args:
@@ -44,7 +44,7 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
     """
     training, tests = load()
     owned = dict(zip(plan.names, parts(training, plan.agents, iid=False, seed=plan.seed), strict=True))
-    story = Story(plan, {name: sorted({int(digit) for digit in images.y}) for name, images in owned.items()})
+    story = LearningHistory(plan, {name: sorted({int(digit) for digit in images.y}) for name, images in owned.items()})
     screen.show(story)
     news = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -56,7 +56,7 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
 
     async with (
         _broker(plan, folder) as words,
-        Crew(lambda name: _command(plan, name, words), folder, hear, restart_s=plan.away_s) as crew,
+        ChildProcesses(lambda name: _command(plan, name, words), folder, hear, restart_s=plan.away_s) as crew,
     ):
         without = asyncio.create_task(_without(story, owned, training, tests), name="without the others")
         try:
@@ -68,7 +68,7 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Story:
     return story
 
 
-async def _work(story: Story, crew: Crew, news: asyncio.Event) -> None:
+async def _work(story: LearningHistory, crew: ChildProcesses, news: asyncio.Event) -> None:
     plan, waiting = story.plan, set(story.plan.leavers)
     for name in plan.names:
         crew.start(name)
@@ -85,7 +85,7 @@ async def _work(story: Story, crew: Crew, news: asyncio.Event) -> None:
             raise Stalled(f"no learner went on for {STALLED_S:g} s. The logs end:\n{tails}") from None
 
 
-async def _without(story: Story, owned: Mapping[str, Images], training: Images, tests: Images) -> None:
+async def _without(story: LearningHistory, owned: Mapping[str, Images], training: Images, tests: Images) -> None:
     """What each learner reaches alone, and a plain loop with all images, in as many rounds."""
 
     def learn(images: Images) -> float:
@@ -97,7 +97,7 @@ async def _without(story: Story, owned: Mapping[str, Images], training: Images, 
 
 
 @asynccontextmanager
-async def _broker(plan: Plan, folder: Path) -> AsyncGenerator[Callable[[str], Sequence[str]]]:
+async def _broker(plan: LearningPlan, folder: Path) -> AsyncGenerator[Callable[[str], Sequence[str]]]:
     """A broker, for as long as the context is open; gives the arguments that tell a learner how to reach it."""
     if plan.secure:
         from agentbus.demos._temporary_realm import secured  # which needs the extra
@@ -112,7 +112,7 @@ async def _broker(plan: Plan, folder: Path) -> AsyncGenerator[Callable[[str], Se
             yield lambda _: ("--url", cluster.url, "--realm", REALM)
 
 
-def _command(plan: Plan, name: str, words: Callable[[str], Sequence[str]]) -> Sequence[str]:
+def _command(plan: LearningPlan, name: str, words: Callable[[str], Sequence[str]]) -> Sequence[str]:
     command = [sys.executable, "-m", "agentbus.demos.learn._worker", name, "--part", str(plan.names.index(name))]
     for option in ("agents", "rounds", "pace", "seed"):
         command += [f"--{option}", str(getattr(plan, option))]

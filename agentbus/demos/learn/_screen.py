@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ._run_history import Story, Track
+from ._run_history import LearnerHistory, LearningHistory
 
 LINE_S = 1.0
 """Seconds between two plain lines."""
@@ -23,27 +23,27 @@ INTRODUCTION = (
 )
 
 
-class Lines:
+class LearningLog:
     """A line a second, for logs and pipes."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._shown_s = -LINE_S
 
-    def show(self, story: Story) -> None:
+    def show(self, story: LearningHistory) -> None:
         """Prints a line when it is time, and the last one always."""
         if time.monotonic() - self._shown_s >= LINE_S or story.finished:
             self._shown_s = time.monotonic()
             self._console.print(sentence(story), highlight=False, soft_wrap=True)
 
 
-class Picture:
+class LearningLiveView:
     """A table of the learners, changed in place."""
 
     def __init__(self, live: Live) -> None:
         self._live = live
 
-    def show(self, story: Story) -> None:
+    def show(self, story: LearningHistory) -> None:
         """Draws it."""
         table = Table(box=None, padding=(0, 2, 0, 0))
         for column in ("", "digits", "round", "loss", "accuracy", "", "included"):
@@ -53,7 +53,7 @@ class Picture:
         self._live.update(Group(table, Text(), Text(sentence(story))))
 
 
-def _cells(track: Track) -> Iterable[str | Text]:
+def _cells(track: LearnerHistory) -> Iterable[str | Text]:
     if track.away:
         return "", "", "", Text("killed", style="bold red")
     if not track.rounds:
@@ -64,7 +64,7 @@ def _cells(track: Track) -> Iterable[str | Text]:
     return str(last.number), loss, f"{last.accuracy:.0%}", bar, _numbers(last.counted)
 
 
-def sentence(story: Story) -> str:
+def sentence(story: LearningHistory) -> str:
     """How far they are, in a line."""
     if not story.number:
         return f"{story.plan.agents} learners start"
@@ -94,7 +94,7 @@ def _number(name: str) -> int:
     return int(name.rpartition("-")[2])
 
 
-def show_result(console: Console, story: Story, report: Path) -> None:
+def show_result(console: Console, story: LearningHistory, report: Path) -> None:
     """Prints what came of it, and where the plot is."""
     plan, worst = story.plan, min(track.accuracy for track in story.tracks.values())
     alone, together = f"{story.one_alone:.1%}", f"{story.together:.1%}"

@@ -1,6 +1,6 @@
 """One learner in a process of its own: ``python -m agentbus.demos.learn._worker NAME ...``, started by `performance`.
 
-But for `Parent` and the pace, this is what a program on each of your machines looks like.
+But for `ParentPipe` and the pace, this is what a program on each of your machines looks like.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import time
 
 from agentbus import Node
-from agentbus.demos._child_processes import Parent
+from agentbus.demos._child_processes import ParentPipe
 from agentbus.learning import Gossip, Learner, Plan, Update, Weights
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
@@ -18,7 +18,7 @@ from agentbus.observability._log_setup import configure
 from ._digits import Images, accuracy, load, parts, start, train
 
 
-class Reader(Learner):
+class DigitLearner(Learner):
     """Learns to read digits from its own images.
 
     Args:
@@ -40,12 +40,12 @@ class Reader(Learner):
         return Update(new, samples=len(self._images.y), metrics={"loss": loss})
 
 
-async def host(arguments: argparse.Namespace, parent: Parent) -> None:
+async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
     """Learns, and tells of each round; then stays until SIGTERM, or until the demo is gone."""
     training, tests = load()
     part: int = arguments.part
     images = parts(training, arguments.agents, iid=False, seed=arguments.seed)[part]
-    reader = Reader(images, arguments.pace)
+    reader = DigitLearner(images, arguments.pace)
     gossip = Gossip(reader, start(), rounds=arguments.rounds, enough=arguments.agents)
 
     async def report() -> None:
@@ -91,7 +91,7 @@ def main() -> None:
     parser.add_argument("--identity", help="the file of an identity, in place of the two above")
     arguments = parser.parse_args()
     configure("info", json=True)
-    asyncio.run(host(arguments, Parent(arguments.name)))
+    asyncio.run(host(arguments, ParentPipe(arguments.name)))
 
 
 if __name__ == "__main__":

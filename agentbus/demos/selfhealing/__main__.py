@@ -23,12 +23,12 @@ from agentbus.demos.shuttle._telemetry import BadData, load
 from agentbus.observability._log_setup import configure
 from agentbus.observability._terminal import json_text
 
-from ._html_report import Drawing, page
+from ._html_report import TimelinePlot, page
 from ._options import parse
-from ._plan import RUSH, Plan
+from ._plan import RUSH, HealingPlan
 from ._runner import perform
-from ._screen import Lines, Picture, introduction, show_verdict
-from ._summary import Verdict
+from ._screen import HealingLiveView, HealingLog, introduction, show_verdict
+from ._summary import HealingResult
 
 
 def main() -> int:
@@ -45,7 +45,7 @@ def run(options: Namespace) -> int:
     except BadData as error:
         print(error, file=sys.stderr)
         return USAGE
-    plan = Plan(
+    plan = HealingPlan(
         records=telemetry.records,
         source=telemetry.source,
         faults=options.fault,
@@ -57,22 +57,22 @@ def run(options: Namespace) -> int:
         secure=options.secure,
     )
 
-    async def work(folder: Path) -> Verdict:
+    async def work(folder: Path) -> HealingResult:
         with open_screen(
             console,
             json=options.json,
-            lines=Lines(console),
-            live=lambda view: Picture(view, plan),
+            lines=HealingLog(console),
+            live=lambda view: HealingLiveView(view, plan),
             auto_refresh=False,
             vertical_overflow="crop",
         ) as screen:
             return await perform(plan, folder, screen)
 
-    def finish(result: Verdict) -> bool:
+    def finish(result: HealingResult) -> bool:
         if options.report is not None:
             options.report.write_text(page(result, plan.brokers), "utf-8")
         if options.picture is not None:
-            options.picture.write_text(Drawing(result.timeline, plan.brokers, result.elapsed_s).svg(), "utf-8")
+            options.picture.write_text(TimelinePlot(result.timeline, plan.brokers, result.elapsed_s).svg(), "utf-8")
         if options.json:
             print(json_text(result.as_json(), ensure_ascii=True))
         else:

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Protocol
 from agentbus import Agent, Node
 from agentbus.testing import Cluster
 
-from ._plan import AGENTS, JOB, REALM, Plan
+from ._plan import AGENTS, JOB, REALM, HealingPlan
 
 if TYPE_CHECKING:
-    from agentbus.demos._temporary_realm import Secured
+    from agentbus.demos._temporary_realm import TemporaryRealm
 
 
-class Ground(Protocol):
-    """See `ground`."""
+class Brokers(Protocol):
+    """See `start_brokers`."""
 
     @property
     def cluster(self) -> Cluster:
@@ -33,7 +33,7 @@ class Ground(Protocol):
         ...
 
 
-class Open:
+class PlainBrokers:
     """Whoever knows the brokers' password is let in, and believed.
 
     Args:
@@ -44,52 +44,52 @@ class Open:
         self.cluster = cluster
 
     def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
-        """See `Ground`."""
+        """See `Brokers`."""
         return Node(self.cluster.url, realm=REALM, name=name, agents=agents)
 
     def words(self, name: str) -> Sequence[str]:
-        """See `Ground`."""
+        """See `Brokers`."""
         return ("--realm", REALM)
 
 
-class Identified:
-    """Each process has an identity of its own, which says what its node may host; a `Ground`.
+class SecureBrokers:
+    """Each process has an identity of its own, which says what its node may host; a `Brokers`.
 
     Args:
         plan: who there is.
         keys: the realm.
     """
 
-    def __init__(self, plan: Plan, keys: Secured) -> None:
+    def __init__(self, plan: HealingPlan, keys: TemporaryRealm) -> None:
         self._keys = keys
         self._files = {name: keys.identity(name, (*AGENTS, name), (JOB,)) for name in plan.names}
 
     @property
     def cluster(self) -> Cluster:
-        """See `Ground`."""
+        """See `Brokers`."""
         return self._keys.cluster
 
     def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
-        """See `Ground`."""
+        """See `Brokers`."""
         from agentbus.security import Identity  # Needs the extra.
 
         return Node(identity=Identity.load(self._keys.identity(name, tuple(agents), (JOB,))), agents=agents)
 
     def words(self, name: str) -> Sequence[str]:
-        """See `Ground`."""
+        """See `Brokers`."""
         return ("--identity", str(self._files[name]))
 
 
 @asynccontextmanager
-async def ground(plan: Plan, folder: Path) -> AsyncGenerator[Ground]:
+async def start_brokers(plan: HealingPlan, folder: Path) -> AsyncGenerator[Brokers]:
     """The brokers of a run in a folder, for as long as the context is open. Raises `ServerFailed`."""
     if plan.secure:
         from agentbus.demos._temporary_realm import secured  # Needs the extra.
         from agentbus.security.realm._permissions import Layout
 
         async with secured(folder, Layout(realm=REALM, jobs=(JOB,)), servers=len(plan.brokers)) as keys:
-            yield Identified(plan, keys)
+            yield SecureBrokers(plan, keys)
     else:
         (folder / "brokers").mkdir()
         async with Cluster(len(plan.brokers), folder=folder / "brokers") as cluster:
-            yield Open(cluster)
+            yield PlainBrokers(cluster)

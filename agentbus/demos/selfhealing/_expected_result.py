@@ -15,11 +15,11 @@ from agentbus.sharding._model import Attest, Claim, Entry, Segment
 from agentbus.sharding._result_log import ShardLog
 
 from ._scoring import Floats, Scoring, pack, scores_of
-from ._timeline import What
+from ._timeline import RunEventKind
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Batch:
+class InputBatch:
     """A piece of the stream.
 
     Attributes:
@@ -62,7 +62,7 @@ class PlainLoop:
         self._next = 0
         self._row = 0
         self.dealt = 0
-        self.batches: list[list[Batch]] = [[] for _ in range(shards)]
+        self.batches: list[list[InputBatch]] = [[] for _ in range(shards)]
         self.results: list[list[bytes]] = [[] for _ in range(shards)]
         self.digests: list[list[bytes]] = [[] for _ in range(shards)]
 
@@ -71,11 +71,11 @@ class PlainLoop:
         """How often the whole stream has been dealt."""
         return self.dealt // len(self._records)
 
-    def deal(self) -> Batch:
+    def deal(self) -> InputBatch:
         """The next batch."""
         shard = self._next % self._shards
         rows = self._records[self._row : self._row + self._batch]
-        batch = Batch(
+        batch = InputBatch(
             shard=shard,
             index=len(self.batches[shard]),
             first=self.dealt,
@@ -93,7 +93,7 @@ class PlainLoop:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class ScoreComparison:
     """What the agents answered, held against the plain loop.
 
     Attributes:
@@ -124,7 +124,7 @@ class _Tally:
     seen: set[int] = field(default_factory=set[int])
 
 
-def compare(plain: PlainLoop, answered: Sequence[Sequence[tuple[int, bytes]]]) -> Comparison:
+def compare(plain: PlainLoop, answered: Sequence[Sequence[tuple[int, bytes]]]) -> ScoreComparison:
     """Record for record.
 
     Args:
@@ -135,7 +135,7 @@ def compare(plain: PlainLoop, answered: Sequence[Sequence[tuple[int, bytes]]]) -
     for shard, results in enumerate(answered):
         for index, result in results:
             _count(tally, plain, shard, index, result)
-    return Comparison(
+    return ScoreComparison(
         records=plain.dealt,
         equal=tally.equal,
         lost=plain.dealt - len(tally.seen),
@@ -167,7 +167,7 @@ Tell = Callable[..., None]
 """Called with what has happened and the facts, as `Recorder.add`."""
 
 
-class Ledger:
+class CommitTracker:
     """Reads all shards' logs.
 
     Args:
@@ -197,12 +197,12 @@ class Ledger:
         match entry:
             case Claim():
                 void = self._records(shard, log.committed, before)
-                self._tell(What.CLAIMED, who=entry.node, shard=shard, records=void)
+                self._tell(RunEventKind.CLAIMED, who=entry.node, shard=shard, records=void)
             case Segment():
                 self._segments[shard][sequence] = entry
                 assert log.claim is not None
                 self._tell(
-                    What.COMMITTED,
+                    RunEventKind.COMMITTED,
                     who=log.claim.node,
                     shard=shard,
                     records=self._records(shard, before, log.committed),

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit, urlunsplit
 
 from agentbus.testing import Cluster
 
-from .._child_processes import Crew
+from .._child_processes import ChildProcesses
 from ._fault_outcomes import outcome
-from ._plan import Plan
-from ._recorder import Recorder
-from ._timeline import Injection, State, Timeline, What
+from ._plan import HealingPlan
+from ._recorder import RunRecorder
+from ._timeline import Injection, RunEventKind, RunTimeline, State
 
 HOST = "127.0.0.1"
 CHUNK = 1 << 16
@@ -127,7 +127,7 @@ CALM_S = 60.0
 """Seconds within which everybody should be at work again before the next fault."""
 
 
-class Faults:
+class FaultInjector:
     """Injects faults, one after the other, each when the one before was healed.
 
     Args:
@@ -138,7 +138,14 @@ class Faults:
     """
 
     def __init__(
-        self, plan: Plan, recorder: Recorder, *, crew: Crew, cluster: Cluster, relay: Relay, stream: str
+        self,
+        plan: HealingPlan,
+        recorder: RunRecorder,
+        *,
+        crew: ChildProcesses,
+        cluster: Cluster,
+        relay: Relay,
+        stream: str,
     ) -> None:
         self._plan = plan
         self._recorder = recorder
@@ -197,11 +204,11 @@ class Faults:
             kind="broker", at_s=self._recorder.now(), victims=(name,), shards=tuple(range(self._plan.shards))
         )
         self._recorder.inject(fault)
-        self._recorder.add(What.BROKER_DOWN, about=name)
+        self._recorder.add(RunEventKind.BROKER_DOWN, about=name)
         self._cluster.kill(index)
         await asyncio.sleep(self._plan.down_s)
         await self._cluster.restart(index)
-        self._recorder.add(What.BROKER_UP, about=name)
+        self._recorder.add(RunEventKind.BROKER_UP, about=name)
         return self._recorder.lift(fault)
 
     async def _partition(self) -> Injection:
@@ -241,8 +248,8 @@ class Faults:
         timeline, holders = self._recorder.timeline, self._recorder.holders
         up = {name for name, state in self._recorder.states.items() if state in (State.WELL, State.PROBATION)}
         now = self._recorder.now()
-        moved_s = _last(timeline, What.CLAIMED)
-        came_s = _last(timeline, What.UP, What.LIFTED)
+        moved_s = _last(timeline, RunEventKind.CLAIMED)
+        came_s = _last(timeline, RunEventKind.UP, RunEventKind.LIFTED)
         quiet = now - moved_s > self._plan.rest_s and now - came_s > self._plan.settle_s
         held = len(holders) == self._plan.shards and set(holders.values()) <= up
         return (
@@ -250,5 +257,5 @@ class Faults:
         )
 
 
-def _last(timeline: Timeline, *kinds: What) -> float:
+def _last(timeline: RunTimeline, *kinds: RunEventKind) -> float:
     return next((event.at_s for event in reversed(timeline.events) if event.what in kinds), 0.0)

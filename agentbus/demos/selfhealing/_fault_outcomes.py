@@ -6,28 +6,28 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from math import inf
 
-from ._timeline import Event, Injection, Timeline, What
+from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline
 
 UNDER_WAY_S = 0.25
 """Seconds after a broker's death within which a commit that is seen may have been stored before it."""
 VERDICTS = {
-    "kill": frozenset({What.FAILED}),
-    "stop": frozenset({What.FAILED}),
-    "partition": frozenset({What.FAILED}),
-    "lie": frozenset({What.CONVICTED}),
-    "slow": frozenset({What.CONVICTED, What.FAILED}),
-    "broker": frozenset({What.LINK_LOST}),
+    "kill": frozenset({RunEventKind.FAILED}),
+    "stop": frozenset({RunEventKind.FAILED}),
+    "partition": frozenset({RunEventKind.FAILED}),
+    "lie": frozenset({RunEventKind.CONVICTED}),
+    "slow": frozenset({RunEventKind.CONVICTED, RunEventKind.FAILED}),
+    "broker": frozenset({RunEventKind.LINK_LOST}),
 }
 """What tells that a fault was found. A broker is missed by whoever was connected to it."""
 ANEW = frozenset({"lie", "slow"})
 """Faults that only a new life of the victim ends."""
 FRAMED = frozenset({"lying", "false-accuser"})
 """Verdicts that no lack of processor time excuses: they are about what somebody has written, not about when."""
-BELIEFS = frozenset({What.FAILED, What.LEFT, What.JOINED})
+BELIEFS = frozenset({RunEventKind.FAILED, RunEventKind.LEFT, RunEventKind.JOINED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class FaultOutcome:
     """What became of a fault. Times are seconds since it took effect; None: that has not happened.
 
     Attributes:
@@ -70,33 +70,35 @@ class Outcome:
         return None not in steps and not self.framed and (self.fault.kind != "stop" or self.fenced > 0)
 
 
-def outcomes(timeline: Timeline) -> list[Outcome]:
+def outcomes(timeline: RunTimeline) -> list[FaultOutcome]:
     """What became of each fault of a run."""
     return [outcome(timeline, fault) for fault in timeline.faults]
 
 
-def outcome(timeline: Timeline, fault: Injection) -> Outcome:
+def outcome(timeline: RunTimeline, fault: Injection) -> FaultOutcome:
     """What became of one fault, so far."""
-    return _Case(timeline.nodes, fault, timeline.window(fault), _still_at_it(timeline, fault)).outcome()
+    return _FaultAnalysis(timeline.nodes, fault, timeline.window(fault), _still_at_it(timeline, fault)).outcome()
 
 
-def _still_at_it(timeline: Timeline, fault: Injection) -> frozenset[str]:
+def _still_at_it(timeline: RunTimeline, fault: Injection) -> frozenset[str]:
     """Who was made a liar before and had nothing to lie about, or was made slow, and has begun no new life since."""
     guilty: set[str] = set()
     for event in timeline.events:
         if event.at_s >= fault.at_s:
             break
-        if event.what is What.INJECTED and event.text in ANEW:
+        if event.what is RunEventKind.INJECTED and event.text in ANEW:
             guilty.add(event.about)
-        elif event.what is What.STARTED:
+        elif event.what is RunEventKind.STARTED:
             guilty.discard(event.who)
     return frozenset(guilty)
 
 
-class _Case:
+class _FaultAnalysis:
     """One fault, and the events from it to the next."""
 
-    def __init__(self, nodes: Sequence[str], fault: Injection, events: Sequence[Event], still_at_it: Set[str]) -> None:
+    def __init__(
+        self, nodes: Sequence[str], fault: Injection, events: Sequence[RunEvent], still_at_it: Set[str]
+    ) -> None:
         self.fault = fault
         self.guilty = still_at_it | set(fault.victims)
         self.events = events
@@ -104,17 +106,19 @@ class _Case:
         self.others = frozenset(nodes) - self.victims
         self.from_s = self._takes_effect_s()
 
-    def outcome(self) -> Outcome:
-        alarms = [event for event in self._of(What.FAILED, What.CONVICTED) if event.about not in self.guilty]
-        framed = {event.about for event in alarms if event.what is What.CONVICTED and event.text in FRAMED}
+    def outcome(self) -> FaultOutcome:
+        alarms = [
+            event for event in self._of(RunEventKind.FAILED, RunEventKind.CONVICTED) if event.about not in self.guilty
+        ]
+        framed = {event.about for event in alarms if event.what is RunEventKind.CONVICTED and event.text in FRAMED}
         blamed = {event.about: event.sentence() for event in reversed(alarms)}
-        replayed = sum(event.records for event in self._of(What.CLAIMED))
-        fenced = {event.who for event in self._of(What.FENCED, What.REFUSED)} & self.victims
+        replayed = sum(event.records for event in self._of(RunEventKind.CLAIMED))
+        fenced = {event.who for event in self._of(RunEventKind.FENCED, RunEventKind.REFUSED)} & self.victims
         if self.from_s is None:
-            return Outcome(
+            return FaultOutcome(
                 fault=self.fault, from_s=None, false_alarms=len(blamed), framed=len(framed), replayed=replayed
             )
-        return Outcome(
+        return FaultOutcome(
             fault=self.fault,
             from_s=self.from_s,
             detect_s=self._since(self._detected_s()),
@@ -126,8 +130,8 @@ class _Case:
             framed=len(framed),
             fenced=len(fenced),
             blamed=tuple(blamed.values()),
-            leases_lost=sum(1 for event in self._of(What.FENCED) if event.who in self.others),
-            wrong=len({event.who for event in self._of(What.COMMITTED) if not event.right} & self.guilty),
+            leases_lost=sum(1 for event in self._of(RunEventKind.FENCED) if event.who in self.others),
+            wrong=len({event.who for event in self._of(RunEventKind.COMMITTED) if not event.right} & self.guilty),
             each_s=self._each_s(),
         )
 
@@ -137,7 +141,7 @@ class _Case:
         return self._first_wrong_s(self.victims) if self.fault.kind == "lie" else self.fault.at_s
 
     def _first_wrong_s(self, liars: Set[str]) -> float | None:
-        wrong = (event for event in self._of(What.COMMITTED) if event.who in liars and not event.right)
+        wrong = (event for event in self._of(RunEventKind.COMMITTED) if event.who in liars and not event.right)
         return next((event.at_s for event in wrong), None)
 
     def _detected_s(self) -> float | None:
@@ -168,7 +172,7 @@ class _Case:
         """When each of the others came to know of each victim."""
         found: dict[tuple[str, str], float] = {}
         for event in self._of(*VERDICTS[self.fault.kind]):
-            if event.who in self.others and (event.about in self.guilty or event.what is What.LINK_LOST):
+            if event.who in self.others and (event.about in self.guilty or event.what is RunEventKind.LINK_LOST):
                 found.setdefault((event.who, event.about), event.at_s)
         return found
 
@@ -181,9 +185,14 @@ class _Case:
         earliest_s = self.from_s + (UNDER_WAY_S if self.fault.kind == "broker" else 0.0)
         anew: set[str] = set()
         for event in self.events:
-            if event.what is What.STARTED:
+            if event.what is RunEventKind.STARTED:
                 anew.add(event.who)
-            if event.what is not What.COMMITTED or event.shard != shard or not event.right or event.at_s < earliest_s:
+            if (
+                event.what is not RunEventKind.COMMITTED
+                or event.shard != shard
+                or not event.right
+                or event.at_s < earliest_s
+            ):
                 continue
             if event.who not in self.victims or event.who in anew or self._is_lifted(event.at_s):
                 return event.at_s
@@ -191,14 +200,16 @@ class _Case:
 
     def _returned_s(self) -> float | None:
         if self.fault.kind == "broker":
-            up_s = next((event.at_s for event in self._of(What.BROKER_UP)), None)
-            links = {event.who: event for event in self._until_healed(What.LINK_LOST, What.LINK_BACK)}
-            return _last([up_s, *(link.at_s if link.what is What.LINK_BACK else None for link in links.values())])
+            up_s = next((event.at_s for event in self._of(RunEventKind.BROKER_UP)), None)
+            links = {event.who: event for event in self._until_healed(RunEventKind.LINK_LOST, RunEventKind.LINK_BACK)}
+            return _last(
+                [up_s, *(link.at_s if link.what is RunEventKind.LINK_BACK else None for link in links.values())]
+            )
         return _last(self._back_s(victim) for victim in self.victims)
 
     def _back_s(self, victim: str) -> float | None:
         """When a victim was at work again, and the last of the others that had given it up knew."""
-        own = [event for event in self._until_healed(What.ENDED, What.UP) if event.who == victim]
+        own = [event for event in self._until_healed(RunEventKind.ENDED, RunEventKind.UP) if event.who == victim]
         beliefs = {
             event.who: event
             for event in self._until_healed(*BELIEFS)
@@ -206,7 +217,9 @@ class _Case:
         }
         if self.fault.kind in ANEW and not own:
             return None  # it is still what it was made
-        if (own and own[-1].what is What.ENDED) or any(last.what is not What.JOINED for last in beliefs.values()):
+        if (own and own[-1].what is RunEventKind.ENDED) or any(
+            last.what is not RunEventKind.JOINED for last in beliefs.values()
+        ):
             return None
         times = [event.at_s for event in (*own[-1:], *beliefs.values())]
         if self.fault.kind in ("stop", "partition"):
@@ -217,10 +230,10 @@ class _Case:
 
     # -- inside ----------------------------------------------------------------------------------------------------
 
-    def _of(self, *kinds: What) -> Iterable[Event]:
+    def _of(self, *kinds: RunEventKind) -> Iterable[RunEvent]:
         return (event for event in self.events if event.what in kinds)
 
-    def _until_healed(self, *kinds: What) -> Iterable[Event]:
+    def _until_healed(self, *kinds: RunEventKind) -> Iterable[RunEvent]:
         """On a busy machine a node may seem to be gone once more before the next fault: it was healed all the same."""
         healed_s = inf if self.fault.healed_s is None else self.fault.healed_s
         return (event for event in self._of(*kinds) if event.at_s <= healed_s)

@@ -8,9 +8,9 @@ from html import escape
 
 from agentbus.observability._charts import FAINT, INK, Canvas, html_page
 
-from ._fault_outcomes import Outcome, outcomes
-from ._summary import COLUMNS, Verdict, cells
-from ._timeline import Event, Injection, State, Timeline, What, rates, spans
+from ._fault_outcomes import FaultOutcome, outcomes
+from ._summary import COLUMNS, HealingResult, cells
+from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline, State, rates, spans
 
 WIDTH, LEFT, RIGHT, TOP = 1200.0, 96.0, 16.0, 58.0
 LANE, BROKER_LANE, RATE_HEIGHT = 24.0, 16.0, 64.0
@@ -29,7 +29,7 @@ COLOURS = {
 BAND, DETECTED, RECOVERED = "#fde2e2", "#b91c1c", "#15803d"
 
 
-class Drawing:
+class TimelinePlot:
     """One picture.
 
     Args:
@@ -38,7 +38,7 @@ class Drawing:
         end_s: where the picture ends, in seconds since the run began.
     """
 
-    def __init__(self, timeline: Timeline, brokers: Sequence[str], end_s: float) -> None:
+    def __init__(self, timeline: RunTimeline, brokers: Sequence[str], end_s: float) -> None:
         self._timeline = timeline
         self._brokers = brokers
         self._end_s = max(end_s, 1.0)
@@ -128,9 +128,9 @@ class Drawing:
         down_s: float | None = None
         self._bar(self._x(0.0), y + 3, self._x(self._end_s), "#dbe4ee")
         for event in self._timeline.events:
-            if event.about == name and event.what is What.BROKER_DOWN:
+            if event.about == name and event.what is RunEventKind.BROKER_DOWN:
                 down_s = event.at_s
-            elif event.about == name and event.what is What.BROKER_UP and down_s is not None:
+            elif event.about == name and event.what is RunEventKind.BROKER_UP and down_s is not None:
                 self._bar(self._x(down_s), y + 3, self._x(event.at_s), COLOURS[State.DOWN])
                 down_s = None
         if down_s is not None:
@@ -165,7 +165,7 @@ class Drawing:
             x += 26 + 6.6 * len(word)
 
 
-def _over_s(outcome: Outcome) -> float | None:
+def _over_s(outcome: FaultOutcome) -> float | None:
     """When a fault was over: recovered, and lifted where it can be."""
     if outcome.from_s is None or outcome.recover_s is None:
         return None
@@ -183,7 +183,7 @@ def _step(seconds: float) -> float:
     return next(step for step in (1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 3600) if seconds / step <= 14 or step == 3600)
 
 
-QUIET = frozenset({What.COMMITTED, What.SUSPECTED})
+QUIET = frozenset({RunEventKind.COMMITTED, RunEventKind.SUSPECTED})
 """Events that are in the picture, and too many for a list."""
 STYLE = """
 table { border-collapse: collapse; }
@@ -193,9 +193,9 @@ td.number { text-align: right; font-variant-numeric: tabular-nums; }
 """
 
 
-def page(verdict: Verdict, brokers: Sequence[str]) -> str:
+def page(verdict: HealingResult, brokers: Sequence[str]) -> str:
     """The whole file."""
-    picture = Drawing(verdict.timeline, brokers, verdict.elapsed_s).svg()
+    picture = TimelinePlot(verdict.timeline, brokers, verdict.elapsed_s).svg()
     word, kind = ("healed, and the answer is equal", "good") if verdict.ok else ("NOT healed", "bad")
     return html_page(
         "The network that repairs itself",
@@ -206,7 +206,7 @@ def page(verdict: Verdict, brokers: Sequence[str]) -> str:
     )
 
 
-def _table(outcomes: Sequence[Outcome]) -> str:
+def _table(outcomes: Sequence[FaultOutcome]) -> str:
     head = "".join(f"<th>{escape(column)}</th>" for column in COLUMNS)
     rows = "\n".join(
         "<tr>"
@@ -220,13 +220,13 @@ def _table(outcomes: Sequence[Outcome]) -> str:
     return f"<table><thead><tr>{head}</tr></thead><tbody>\n{rows}\n</tbody></table>"
 
 
-def _answer(verdict: Verdict) -> str:
+def _answer(verdict: HealingResult) -> str:
     return "".join(
         f'<p class="{"good" if verdict.answer.ok else "bad"}">{escape(line)}</p>' for line in verdict.sentences()
     )
 
 
-def _events(events: Iterable[Event]) -> str:
+def _events(events: Iterable[RunEvent]) -> str:
     rows = "\n".join(
         f'<tr><td class="number">{event.at_s:.2f}</td><td>{escape(told)}</td></tr>'
         for event in events

@@ -37,7 +37,7 @@ class Lie:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class HealingPlan:
     """One run.
 
     Attributes:

@@ -19,7 +19,7 @@ from agentbus.faults import (
 )
 from agentbus.healing._codec import HealingAction
 
-from ._timeline import Event, Injection, State, Timeline, What, turn
+from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline, State, turn
 
 LOOK_S = 0.1
 """Seconds between two looks of who waits for something that no event tells."""
@@ -28,15 +28,15 @@ FENCED = ("has it", "it is gone", "ended")
 """How a worker's reasons end for putting down a shard that it would have kept."""
 
 
-class Screen(Protocol):
+class HealingScreen(Protocol):
     """Where events are shown."""
 
-    def show(self, recorder: Recorder, event: Event) -> None:
+    def show(self, recorder: RunRecorder, event: RunEvent) -> None:
         """One more has happened."""
         ...
 
 
-class Recorder:
+class RunRecorder:
     """The record of a run.
 
     Args:
@@ -49,8 +49,8 @@ class Recorder:
         closed: the run is over: what its end looks like is not noted.
     """
 
-    def __init__(self, nodes: tuple[str, ...], screen: Screen) -> None:
-        self.timeline = Timeline(nodes)
+    def __init__(self, nodes: tuple[str, ...], screen: HealingScreen) -> None:
+        self.timeline = RunTimeline(nodes)
         self._screen = screen
         self._loop = asyncio.get_running_loop()
         self._began_s = self._loop.time()
@@ -67,12 +67,12 @@ class Recorder:
         """Who claimed each shard last."""
         return self._holders
 
-    def add(self, what: What, **facts: Any) -> None:
+    def add(self, what: RunEventKind, **facts: Any) -> None:
         """Notes that something has happened now."""
         if self.closed:
             return
-        event = Event(at_s=self.now(), what=what, **facts)
-        if what is What.CLAIMED:
+        event = RunEvent(at_s=self.now(), what=what, **facts)
+        if what is RunEventKind.CLAIMED:
             self._holders[event.shard] = event.who
         for node in {event.who, event.about} & self.states.keys():
             self.states[node] = turn(self.states[node], event, node) or self.states[node]
@@ -83,14 +83,14 @@ class Recorder:
         """Notes a fault that begins now."""
         self.timeline.faults.append(fault)
         for victim in fault.victims:
-            self.add(What.INJECTED, about=victim, text=fault.kind)
+            self.add(RunEventKind.INJECTED, about=victim, text=fault.kind)
 
     def lift(self, fault: Injection) -> Injection:
         """Notes that the demo has ended a fault; returns it as it is now."""
         place = self.timeline.faults.index(fault)
         lifted = self.timeline.faults[place] = replace(fault, lifted_s=self.now())
         for victim in fault.victims:
-            self.add(What.LIFTED, about=victim, text=fault.kind)
+            self.add(RunEventKind.LIFTED, about=victim, text=fault.kind)
         return lifted
 
     def heal(self, fault: Injection) -> None:
@@ -101,17 +101,17 @@ class Recorder:
         """A process has told something, or of a process."""
         match facts["word"]:
             case "started":
-                self.add(What.STARTED, who=name)
+                self.add(RunEventKind.STARTED, who=name)
             case "ended":
-                self.add(What.ENDED, who=name, text=_status(int(facts["status"])))
+                self.add(RunEventKind.ENDED, who=name, text=_status(int(facts["status"])))
             case "up":
-                self.add(What.UP, who=name)
+                self.add(RunEventKind.UP, who=name)
             case "link":
-                self.add(What.LINK_BACK if facts["connected"] else What.LINK_LOST, who=name)
+                self.add(RunEventKind.LINK_BACK if facts["connected"] else RunEventKind.LINK_LOST, who=name)
             case "refused":
-                self.add(What.REFUSED, who=name, shard=int(facts["shard"]))
+                self.add(RunEventKind.REFUSED, who=name, shard=int(facts["shard"]))
             case "put down" if str(facts["reason"]).endswith(FENCED):
-                self.add(What.FENCED, who=name, shard=int(facts["shard"]), text=str(facts["reason"]))
+                self.add(RunEventKind.FENCED, who=name, shard=int(facts["shard"]), text=str(facts["reason"]))
             case _:
                 pass
 
@@ -130,22 +130,22 @@ def _status(status: int) -> str:
 
 
 BELIEFS = {
-    PEER_EVENT_KIND_SUSPECTED: What.SUSPECTED,
-    PEER_EVENT_KIND_FAILED: What.FAILED,
-    PEER_EVENT_KIND_JOINED: What.JOINED,
-    PEER_EVENT_KIND_REJOINED: What.JOINED,
-    PEER_EVENT_KIND_LEFT: What.LEFT,
+    PEER_EVENT_KIND_SUSPECTED: RunEventKind.SUSPECTED,
+    PEER_EVENT_KIND_FAILED: RunEventKind.FAILED,
+    PEER_EVENT_KIND_JOINED: RunEventKind.JOINED,
+    PEER_EVENT_KIND_REJOINED: RunEventKind.JOINED,
+    PEER_EVENT_KIND_LEFT: RunEventKind.LEFT,
 }
 
 
-class Observer(Agent):
+class HealingObserver(Agent):
     """Notes what each node comes to believe. Each tells it to the topic of its own name; here they are all heard.
 
     Args:
         recorder: where it is noted.
     """
 
-    def __init__(self, recorder: Recorder) -> None:
+    def __init__(self, recorder: RunRecorder) -> None:
         self.recorder = recorder
         self.epochs: dict[str, int] = {}  # the newest life of each node
 
@@ -161,7 +161,7 @@ class Observer(Agent):
     async def verdict(self, fault: Fault, ctx: Context) -> None:
         """A node knows of a verdict. That a node has failed is a belief, and heard as such."""
         if fault.kind != "failed":
-            what = What.CLEARED if fault.recovered else What.CONVICTED
+            what = RunEventKind.CLEARED if fault.recovered else RunEventKind.CONVICTED
             self.recorder.add(what, who=ctx.topic, about=fault.node, text=fault.kind)
 
     @on(HealingAction)
@@ -170,4 +170,4 @@ class Observer(Agent):
         is over, a newcomer say, is no news."""
         if action.action != "none" and action.epoch >= self.epochs.get(action.node, 0):
             text = f"{action.action} ({action.outcome})" if action.outcome else action.action
-            self.recorder.add(What.ACTED, who=action.by, about=action.node, text=text)
+            self.recorder.add(RunEventKind.ACTED, who=action.by, about=action.node, text=text)

@@ -14,22 +14,22 @@ from agentbus import AgentBusError
 from agentbus.demos._runner import Stalled
 from agentbus.sharding._job_streams import Journal
 
-from .._child_processes import Crew
-from ._brokers import ground
-from ._expected_result import Batch, Ledger, PlainLoop, compare
-from ._fault_injection import Faults, Relay
+from .._child_processes import ChildProcesses
+from ._brokers import start_brokers
+from ._expected_result import CommitTracker, InputBatch, PlainLoop, compare
+from ._fault_injection import FaultInjector, Relay
 from ._fault_outcomes import outcomes
-from ._plan import REALM, Plan
-from ._recorder import Observer, Recorder, Screen
+from ._plan import REALM, HealingPlan
+from ._recorder import HealingObserver, HealingScreen, RunRecorder
 from ._scoring import Scoring
-from ._summary import Verdict
-from ._timeline import State, What
+from ._summary import HealingResult
+from ._timeline import RunEventKind, State
 
 AGAIN_S = 0.2
 """Seconds until a batch that was not stored is stored again, under the same id: it is never stored twice."""
 
 
-class Feeder:
+class BatchFeeder:
     """Deals batches until it is told that there are no more faults, and all records have been dealt once.
 
     Args:
@@ -42,7 +42,7 @@ class Feeder:
         last: set when no more faults are to come.
     """
 
-    def __init__(self, plan: Plan, plain: PlainLoop, journal: Journal) -> None:
+    def __init__(self, plan: HealingPlan, plain: PlainLoop, journal: Journal) -> None:
         self._plan = plan
         self._plain = plain
         self._journal = journal
@@ -65,7 +65,7 @@ class Feeder:
             due_s = max(due_s, loop.time() - 1.0)  # what a dead broker has held up is not all made up for at once
             await asyncio.sleep(due_s - loop.time())
 
-    async def _store(self, batch: Batch) -> None:
+    async def _store(self, batch: InputBatch) -> None:
         while True:
             with suppress(AgentBusError):
                 number = await self._journal.put(
@@ -85,7 +85,7 @@ FINISH_S = 60.0
 """Seconds within which all that was dealt should be committed and verified."""
 
 
-async def perform(plan: Plan, folder: Path, screen: Screen) -> Verdict:
+async def perform(plan: HealingPlan, folder: Path, screen: HealingScreen) -> HealingResult:
     """Runs a plan.
 
     Args:
@@ -99,24 +99,24 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Verdict:
         Stalled: the agents do not get to work.
     """
     async with AsyncExitStack() as stack:
-        place = await stack.enter_async_context(ground(plan, folder))
+        place = await stack.enter_async_context(start_brokers(plan, folder))
         cluster = place.cluster
         ports = [urlsplit(cluster.url_of(index)).port or 0 for index in range(len(cluster))]
         relay = await stack.enter_async_context(Relay(ports))
-        recorder = Recorder(plan.names, screen)
-        node = await stack.enter_async_context(place.node("observer", {"observer": Observer(recorder)}))
+        recorder = RunRecorder(plan.names, screen)
+        node = await stack.enter_async_context(place.node("observer", {"observer": HealingObserver(recorder)}))
         journal = Journal(node.transport, REALM, plan.job)
         await journal.ensure()
         plain = PlainLoop(plan.records, Scoring(plan.records.shape[1]), shards=plan.shards, batch=plan.batch)
-        ledger = Ledger(plain, plan.shards, recorder.add)
+        ledger = CommitTracker(plain, plan.shards, recorder.add)
         following = await journal.follow(ledger.read)
         stack.callback(following.stop)
         urls = {name: relay.lead(cluster.url) if name in plan.behind else cluster.url for name in plan.names}
         crew = await stack.enter_async_context(
-            Crew(lambda name: [*_command(plan, name, urls[name]), *place.words(name)], folder, recorder.hear)
+            ChildProcesses(lambda name: [*_command(plan, name, urls[name]), *place.words(name)], folder, recorder.hear)
         )
-        faults = Faults(plan, recorder, crew=crew, cluster=cluster, relay=relay, stream=journal.results_stream)
-        feeder = Feeder(plan, plain, journal)
+        faults = FaultInjector(plan, recorder, crew=crew, cluster=cluster, relay=relay, stream=journal.results_stream)
+        feeder = BatchFeeder(plan, plain, journal)
         try:
             await crew.supervise(_work(plan, recorder, crew, faults, feeder, ledger))
             return _verdict(plan, recorder, plain, feeder, ledger)
@@ -125,11 +125,18 @@ async def perform(plan: Plan, folder: Path, screen: Screen) -> Verdict:
             relay.heal()
 
 
-def _are_up(recorder: Recorder, names: Sequence[str]) -> bool:
+def _are_up(recorder: RunRecorder, names: Sequence[str]) -> bool:
     return all(recorder.states[name] in UP for name in names)
 
 
-async def _work(plan: Plan, recorder: Recorder, crew: Crew, faults: Faults, feeder: Feeder, ledger: Ledger) -> None:
+async def _work(
+    plan: HealingPlan,
+    recorder: RunRecorder,
+    crew: ChildProcesses,
+    faults: FaultInjector,
+    feeder: BatchFeeder,
+    ledger: CommitTracker,
+) -> None:
     for first in range(0, plan.agents, AT_ONCE):
         names = plan.names[first : first + AT_ONCE]
         for name in names:
@@ -148,18 +155,22 @@ async def _work(plan: Plan, recorder: Recorder, crew: Crew, faults: Faults, feed
     await recorder.until(finished, FINISH_S)
 
 
-def _verdict(plan: Plan, recorder: Recorder, plain: PlainLoop, feeder: Feeder, ledger: Ledger) -> Verdict:
+def _verdict(
+    plan: HealingPlan, recorder: RunRecorder, plain: PlainLoop, feeder: BatchFeeder, ledger: CommitTracker
+) -> HealingResult:
     timeline = recorder.timeline
     first_s = timeline.faults[0].at_s if timeline.faults else recorder.now()
     calm = {
-        event.about for event in timeline.events if event.what in (What.FAILED, What.CONVICTED) and event.at_s < first_s
+        event.about
+        for event in timeline.events
+        if event.what in (RunEventKind.FAILED, RunEventKind.CONVICTED) and event.at_s < first_s
     }
     problems = [
         f"shard {shard}: the inputs that count are not those that were stored"
         for shard in range(plan.shards)
         if ledger.inputs(shard) != feeder.inputs[shard]
     ]
-    return Verdict(
+    return HealingResult(
         about=plan.about,
         elapsed_s=recorder.now(),
         timeline=timeline,
@@ -171,7 +182,7 @@ def _verdict(plan: Plan, recorder: Recorder, plain: PlainLoop, feeder: Feeder, l
     )
 
 
-def _command(plan: Plan, name: str, url: str) -> Sequence[str]:
+def _command(plan: HealingPlan, name: str, url: str) -> Sequence[str]:
     job = plan.job
     words = [sys.executable, "-m", "agentbus.demos.selfhealing._worker", name, "--url", url]
     words += ["--job", job.name, "--shards", str(job.shards), "--replicas", str(job.replicas)]

@@ -13,7 +13,16 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from agentbus.demos.shuttle._half_space_trees import LEAVES, TREES, WINDOW, Counts, Floats, Forest, Ranges, masses
+from agentbus.demos.shuttle._half_space_trees import (
+    LEAVES,
+    TREES,
+    WINDOW,
+    Counts,
+    Floats,
+    HalfSpaceForest,
+    Ranges,
+    masses,
+)
 
 HEAD = struct.Struct("<QHHH")
 """Before the records of a batch: number of the first in the stream, shard, how many there are, values of each."""
@@ -26,7 +35,7 @@ SAVED_BYTES = 1 << 20
 
 
 @dataclass(slots=True)
-class Learner:
+class ShardModel:
     """What is known of one shard.
 
     Attributes:
@@ -55,20 +64,20 @@ class Scoring:
 
     def __init__(self, channels: int) -> None:
         self._channels = channels
-        self._forest = Forest(channels)
+        self._forest = HalfSpaceForest(channels)
 
-    def begin(self, shard: int) -> Learner:
+    def begin(self, shard: int) -> ShardModel:
         """The state before the first record."""
-        return Learner(shard, 0, _no_counts(), None, None, None)
+        return ShardModel(shard, 0, _no_counts(), None, None, None)
 
-    def step(self, state: Learner, batch: bytes) -> bytes:
+    def step(self, state: ShardModel, batch: bytes) -> bytes:
         """Scores a batch, one number of eight bytes a record, and learns from it."""
         records = unpack(batch).records
         if records.shape[1] != self._channels:
             raise ValueError(f"no batch: {records.shape[1]} values a record, not {self._channels}")
         return b"".join(self._take(state, part) for part in _parts(records, WINDOW - state.counted))
 
-    def snapshot(self, state: Learner) -> bytes:
+    def snapshot(self, state: ShardModel) -> bytes:
         """The state as bytes."""
         channels = 0 if state.ranges is None else len(state.ranges.low)
         body = [state.leaves.astype(COUNT).tobytes()]
@@ -79,7 +88,7 @@ class Scoring:
         head = SAVED.pack(MARK, state.shard, state.counted, channels, state.last is not None)
         return head + zlib.compress(b"".join(body), 1)
 
-    def restore(self, data: bytes) -> Learner:
+    def restore(self, data: bytes) -> ShardModel:
         """The state that was saved. Raises `ValueError` for anything else."""
         try:
             mark, shard, counted, channels, complete = SAVED.unpack_from(data)
@@ -97,9 +106,9 @@ class Scoring:
         if channels:
             edges = np.frombuffer(body[-2 * channels * FLOAT.itemsize :], FLOAT).reshape(2, channels)
             ranges = Ranges(edges[0].copy(), edges[1].copy())
-        return Learner(shard, counted, leaves, last, None if last is None else masses(last), ranges)
+        return ShardModel(shard, counted, leaves, last, None if last is None else masses(last), ranges)
 
-    def _take(self, state: Learner, records: Floats) -> bytes:
+    def _take(self, state: ShardModel, records: Floats) -> bytes:
         forest = self._forest
         seen = Ranges.of(records)
         state.ranges = ranges = seen if state.ranges is None else state.ranges | seen
@@ -114,7 +123,7 @@ class Scoring:
 
 
 @dataclass(frozen=True, slots=True)
-class Unpacked:
+class DecodedBatch:
     """A batch: the number of its first record in the stream, its shard, and the records, one row each."""
 
     first: int
@@ -127,7 +136,7 @@ def pack(first: int, shard: int, records: Floats) -> bytes:
     return HEAD.pack(first, shard, *records.shape) + records.astype(FLOAT).tobytes()
 
 
-def unpack(batch: bytes) -> Unpacked:
+def unpack(batch: bytes) -> DecodedBatch:
     """What was packed. Raises `ValueError` for anything else."""
     if len(batch) < HEAD.size or (len(batch) - HEAD.size) % FLOAT.itemsize:
         raise ValueError(f"no batch: {len(batch)} bytes")
@@ -135,7 +144,7 @@ def unpack(batch: bytes) -> Unpacked:
     records = np.frombuffer(batch, FLOAT, offset=HEAD.size)
     if not count or not channels or records.size != count * channels:
         raise ValueError(f"no batch: {records.size} values for {count} records of {channels}")
-    return Unpacked(first, shard, records.reshape(count, channels).astype(np.float64))
+    return DecodedBatch(first, shard, records.reshape(count, channels).astype(np.float64))
 
 
 def scores_of(result: bytes) -> Floats:

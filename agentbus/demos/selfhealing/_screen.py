@@ -9,15 +9,24 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ._plan import Plan
-from ._recorder import Recorder
-from ._summary import COLUMNS, Verdict, cells
-from ._timeline import Event, State, What
+from ._plan import HealingPlan
+from ._recorder import RunRecorder
+from ._summary import COLUMNS, HealingResult, cells
+from ._timeline import RunEvent, RunEventKind, State
 
 NEWS = 14
 """Events on the screen."""
-QUIET = frozenset({What.COMMITTED, What.SUSPECTED})
-SHARED = frozenset({What.FAILED, What.JOINED, What.LEFT, What.CONVICTED, What.CLEARED, What.ACTED})
+QUIET = frozenset({RunEventKind.COMMITTED, RunEventKind.SUSPECTED})
+SHARED = frozenset(
+    {
+        RunEventKind.FAILED,
+        RunEventKind.JOINED,
+        RunEventKind.LEFT,
+        RunEventKind.CONVICTED,
+        RunEventKind.CLEARED,
+        RunEventKind.ACTED,
+    }
+)
 """What each node finds out or does for itself."""
 STYLES = {
     State.STARTING: "dim",
@@ -31,14 +40,14 @@ STYLES = {
     State.DOWN: "bold red",
 }
 LOUD = {
-    What.INJECTED: "bold red",
-    What.LIFTED: "bold",
-    What.FAILED: "red",
-    What.CONVICTED: "red",
-    What.ACTED: "magenta",
-    What.CLAIMED: "green",
-    What.FENCED: "yellow",
-    What.REFUSED: "yellow",
+    RunEventKind.INJECTED: "bold red",
+    RunEventKind.LIFTED: "bold",
+    RunEventKind.FAILED: "red",
+    RunEventKind.CONVICTED: "red",
+    RunEventKind.ACTED: "magenta",
+    RunEventKind.CLAIMED: "green",
+    RunEventKind.FENCED: "yellow",
+    RunEventKind.REFUSED: "yellow",
 }
 REDRAW_S = 0.1
 LEGEND = (
@@ -48,7 +57,7 @@ LEGEND = (
 )
 
 
-def introduction(plan: Plan) -> str:
+def introduction(plan: HealingPlan) -> str:
     """Return the text that explains the demo before it starts."""
     return (
         f"{plan.agents} agents share one job: they score sensor records for anomalies. The job is split into "
@@ -58,39 +67,39 @@ def introduction(plan: Plan) -> str:
     )
 
 
-class Lines:
+class HealingLog:
     """A line an event, for logs and pipes; what twelve agents say of the same within a moment is one line."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._said: deque[tuple[What, str, str]] = deque(maxlen=64)
+        self._said: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
 
-    def show(self, recorder: Recorder, event: Event) -> None:
+    def show(self, recorder: RunRecorder, event: RunEvent) -> None:
         """Prints what is news."""
         if event.what in QUIET or not news(event, self._said):
             return
         self._console.print(f"{event.at_s:7.2f} s  {event.sentence()}", style=LOUD.get(event.what), highlight=False)
 
 
-class Picture:
+class HealingLiveView:
     """A table of the agents and the last events, changed in place."""
 
-    def __init__(self, live: Live, plan: Plan) -> None:
+    def __init__(self, live: Live, plan: HealingPlan) -> None:
         self._live = live
         self._plan = plan
         self._drawn_s = 0.0
         self._records: dict[str, int] = dict.fromkeys(plan.names, 0)
         self._down: set[str] = set()
-        self._said: deque[tuple[What, str, str]] = deque(maxlen=64)
-        self._news: deque[Event] = deque(maxlen=NEWS)
+        self._said: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
+        self._news: deque[RunEvent] = deque(maxlen=NEWS)
 
-    def show(self, recorder: Recorder, event: Event) -> None:
+    def show(self, recorder: RunRecorder, event: RunEvent) -> None:
         """Takes it in, and draws ten times a second."""
-        if event.what is What.COMMITTED and event.who in self._records:
+        if event.what is RunEventKind.COMMITTED and event.who in self._records:
             self._records[event.who] += event.records
-        elif event.what is What.BROKER_DOWN:
+        elif event.what is RunEventKind.BROKER_DOWN:
             self._down.add(event.about)
-        elif event.what is What.BROKER_UP:
+        elif event.what is RunEventKind.BROKER_UP:
             self._down.discard(event.about)
         if event.what not in QUIET and news(event, self._said):
             self._news.append(event)
@@ -98,7 +107,7 @@ class Picture:
             self._drawn_s = event.at_s
             self._live.update(self._draw(recorder), refresh=True)
 
-    def _draw(self, recorder: Recorder) -> Group:
+    def _draw(self, recorder: RunRecorder) -> Group:
         table = Table(box=None, padding=(0, 2, 0, 0))
         for column in ("agent", "state", "shards", "records"):
             table.add_column(column, justify="right" if column == "records" else "left")
@@ -124,9 +133,9 @@ class Picture:
         return Group(head, table, brokers, Text(), *lines)
 
 
-def news(event: Event, said: deque[tuple[What, str, str]]) -> bool:
+def news(event: RunEvent, said: deque[tuple[RunEventKind, str, str]]) -> bool:
     """Whether it is the first of its kind lately; notes that it was said. Of what all nodes say, the first counts."""
-    if event.what in (What.INJECTED, What.LIFTED, What.STARTED):
+    if event.what in (RunEventKind.INJECTED, RunEventKind.LIFTED, RunEventKind.STARTED):
         said.clear()
     if event.what not in SHARED:
         return True
@@ -136,7 +145,7 @@ def news(event: Event, said: deque[tuple[What, str, str]]) -> bool:
     return not known
 
 
-def show_verdict(console: Console, verdict: Verdict) -> None:
+def show_verdict(console: Console, verdict: HealingResult) -> None:
     """Prints the table and what it means."""
     table = Table(title=verdict.about, title_justify="left")
     for index, column in enumerate(COLUMNS):

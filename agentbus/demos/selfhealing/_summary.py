@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._expected_result import Comparison
-from ._fault_outcomes import Outcome
-from ._timeline import Timeline, What
+from ._expected_result import ScoreComparison
+from ._fault_outcomes import FaultOutcome
+from ._timeline import RunEventKind, RunTimeline
 
 COLUMNS = (
     "fault",
@@ -24,7 +24,7 @@ COLUMNS = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class HealingResult:
     """How a run ended.
 
     Attributes:
@@ -40,9 +40,9 @@ class Verdict:
 
     about: str
     elapsed_s: float
-    timeline: Timeline
-    outcomes: Sequence[Outcome]
-    answer: Comparison
+    timeline: RunTimeline
+    outcomes: Sequence[FaultOutcome]
+    answer: ScoreComparison
     unverified: int = 0
     calm_alarms: int = 0
     problems: Sequence[str] = field(default_factory=tuple[str, ...])
@@ -56,7 +56,7 @@ class Verdict:
     @property
     def records_per_s(self) -> float:
         """Records committed a second, from the first commit to the last: what is dealt, unless that is too much."""
-        commits = [event for event in self.timeline.events if event.what is What.COMMITTED]
+        commits = [event for event in self.timeline.events if event.what is RunEventKind.COMMITTED]
         seconds = commits[-1].at_s - commits[0].at_s if commits else 0.0
         return sum(event.records for event in commits[1:]) / seconds if seconds > 0 else 0.0
 
@@ -93,7 +93,7 @@ class Verdict:
         }
 
 
-def cells(outcome: Outcome) -> tuple[str, ...]:
+def cells(outcome: FaultOutcome) -> tuple[str, ...]:
     """A row of the table, by `COLUMNS`."""
     fault = outcome.fault
     return (
@@ -113,7 +113,7 @@ def _seconds(value: float | None) -> str:
     return "never" if value is None else f"{value:.2f} s"
 
 
-def _fault(outcome: Outcome) -> dict[str, Any]:
+def _fault(outcome: FaultOutcome) -> dict[str, Any]:
     return {
         "kind": outcome.fault.kind,
         "victims": list(outcome.fault.victims),

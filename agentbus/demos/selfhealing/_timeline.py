@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from enum import Enum
 
 
-class What(Enum):
+class RunEventKind(Enum):
     """What an event tells. `who` did it or came to know it, `about` whom."""
 
     STARTED = "started"  # the process of `who`
@@ -38,26 +38,26 @@ class What(Enum):
 
 
 SENTENCES = {
-    What.STARTED: "{who} is starting",
-    What.UP: "{who} is ready",
-    What.ENDED: "the process of {who} has ended ({text})",
-    What.LINK_LOST: "{who} has lost its connection to the brokers",
-    What.LINK_BACK: "{who} is connected again",
-    What.FENCED: "{who} stops working on shard {shard}, which it no longer owns",
-    What.REFUSED: "the broker rejects an outdated result from {who} for shard {shard}",
-    What.SUSPECTED: "{who} gets no answer from {about}",
-    What.FAILED: "{who} declares {about} dead, because it does not answer",
-    What.JOINED: "{who} sees that {about} is online",
-    What.LEFT: "{who} sees that {about} has shut down",
-    What.CONVICTED: "several agents agree that {about} is {verdict}",
-    What.CLEARED: "{about} no longer counts as {verdict}",
-    What.ACTED: "{who} acts on {about}",
-    What.CLAIMED: "{who} now works on shard {shard}",
-    What.COMMITTED: "{who} stores {records} scores of shard {shard}",
-    What.BROKER_DOWN: "broker {about} is down",
-    What.BROKER_UP: "broker {about} is up",
-    What.INJECTED: "the demo causes a fault in {about}",
-    What.LIFTED: "the demo ends the fault of {about}",
+    RunEventKind.STARTED: "{who} is starting",
+    RunEventKind.UP: "{who} is ready",
+    RunEventKind.ENDED: "the process of {who} has ended ({text})",
+    RunEventKind.LINK_LOST: "{who} has lost its connection to the brokers",
+    RunEventKind.LINK_BACK: "{who} is connected again",
+    RunEventKind.FENCED: "{who} stops working on shard {shard}, which it no longer owns",
+    RunEventKind.REFUSED: "the broker rejects an outdated result from {who} for shard {shard}",
+    RunEventKind.SUSPECTED: "{who} gets no answer from {about}",
+    RunEventKind.FAILED: "{who} declares {about} dead, because it does not answer",
+    RunEventKind.JOINED: "{who} sees that {about} is online",
+    RunEventKind.LEFT: "{who} sees that {about} has shut down",
+    RunEventKind.CONVICTED: "several agents agree that {about} is {verdict}",
+    RunEventKind.CLEARED: "{about} no longer counts as {verdict}",
+    RunEventKind.ACTED: "{who} acts on {about}",
+    RunEventKind.CLAIMED: "{who} now works on shard {shard}",
+    RunEventKind.COMMITTED: "{who} stores {records} scores of shard {shard}",
+    RunEventKind.BROKER_DOWN: "broker {about} is down",
+    RunEventKind.BROKER_UP: "broker {about} is up",
+    RunEventKind.INJECTED: "the demo causes a fault in {about}",
+    RunEventKind.LIFTED: "the demo ends the fault of {about}",
 }
 """How the screen and the report describe each kind of event. The tables below give more specific sentences."""
 FAULT_STARTS = {
@@ -85,7 +85,7 @@ VERDICT_WORDS = {"lying": "reporting wrong results", "false-accuser": "accusing 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Event:
+class RunEvent:
     """One thing that happened.
 
     Attributes:
@@ -99,7 +99,7 @@ class Event:
     """
 
     at_s: float
-    what: What
+    what: RunEventKind
     who: str = ""
     about: str = ""
     shard: int = -1
@@ -110,18 +110,18 @@ class Event:
     def sentence(self) -> str:
         """What happened, for people."""
         template = SENTENCES[self.what]
-        if self.what is What.INJECTED:
+        if self.what is RunEventKind.INJECTED:
             template = f"FAULT {self.text}: {FAULT_STARTS[self.text]}"
-        elif self.what is What.LIFTED:
+        elif self.what is RunEventKind.LIFTED:
             template = FAULT_ENDS.get(self.text, template)
-        elif self.what is What.ACTED:
+        elif self.what is RunEventKind.ACTED:
             action = self.text.partition(" (")[0]
             template = ACTIONS.get(action, "{who} applies {text} to {about}")
             if any(word in self.text for word in NOT_DONE):
                 template = "{who} has not acted on {about}: {text}"
-        elif self.what is What.CLAIMED and self.records:
+        elif self.what is RunEventKind.CLAIMED and self.records:
             template += ", and redoes {records:,} records that cannot be trusted"
-        elif self.what is What.COMMITTED and not self.right:
+        elif self.what is RunEventKind.COMMITTED and not self.right:
             template += ", some of them WRONG"
         return template.format(**asdict(self), verdict=VERDICT_WORDS.get(self.text, self.text))
 
@@ -147,7 +147,7 @@ class Injection:
     healed_s: float | None = None
 
 
-class Timeline:
+class RunTimeline:
     """The events of one run, in order of time.
 
     Args:
@@ -160,14 +160,14 @@ class Timeline:
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self.nodes = tuple(nodes)
-        self.events: list[Event] = []
+        self.events: list[RunEvent] = []
         self.faults: list[Injection] = []
 
-    def add(self, event: Event) -> None:
+    def add(self, event: RunEvent) -> None:
         """Notes one more; it is not before the last."""
         self.events.append(event)
 
-    def window(self, fault: Injection) -> Sequence[Event]:
+    def window(self, fault: Injection) -> Sequence[RunEvent]:
         """The events from a fault on, up to the next one."""
         index = self.faults.index(fault)
         later = self.faults[index + 1 : index + 2]
@@ -176,7 +176,7 @@ class Timeline:
         return self.events[first:last]
 
 
-def _at_s(event: Event) -> float:
+def _at_s(event: RunEvent) -> float:
     return event.at_s
 
 
@@ -209,7 +209,7 @@ class Span:
     until_s: float
 
 
-def spans(timeline: Timeline, node: str, now_s: float) -> list[Span]:
+def spans(timeline: RunTimeline, node: str, now_s: float) -> list[Span]:
     """The states of a node from its first start until `now_s`."""
     found: list[Span] = []
     state: State | None = None
@@ -226,20 +226,20 @@ def spans(timeline: Timeline, node: str, now_s: float) -> list[Span]:
     return found
 
 
-def turn(state: State | None, event: Event, node: str) -> State | None:
+def turn(state: State | None, event: RunEvent, node: str) -> State | None:
     """The state after an event; None for one that changes nothing."""
     match event.what:
-        case What.STARTED if event.who == node:
+        case RunEventKind.STARTED if event.who == node:
             return State.STARTING
-        case What.ENDED if event.who == node:
+        case RunEventKind.ENDED if event.who == node:
             return State.DOWN
-        case What.UP if event.who == node:
+        case RunEventKind.UP if event.who == node:
             return State.WELL
-        case What.INJECTED if event.about == node:
+        case RunEventKind.INJECTED if event.about == node:
             return BY_FAULT.get(event.text)
-        case What.LIFTED if event.about == node and state in (State.STOPPED, State.CUT):
+        case RunEventKind.LIFTED if event.about == node and state in (State.STOPPED, State.CUT):
             return State.WELL
-        case What.ACTED if event.about == node:
+        case RunEventKind.ACTED if event.about == node:
             return _acted(state, event.text)
         case _:
             return None
@@ -257,11 +257,11 @@ def _acted(state: State | None, action: str) -> State | None:
     return None
 
 
-def rates(events: Sequence[Event], node: str, bins: int, width_s: float) -> list[tuple[int, int]]:
+def rates(events: Sequence[RunEvent], node: str, bins: int, width_s: float) -> list[tuple[int, int]]:
     """Records that a node committed in each of `bins` intervals of `width_s` seconds: all, and wrong ones."""
     counts = [[0, 0] for _ in range(bins)]
     for event in events:
-        if event.what is What.COMMITTED and node in ("", event.who):
+        if event.what is RunEventKind.COMMITTED and node in ("", event.who):
             place = counts[min(bins - 1, int(event.at_s / width_s))]
             place[0] += event.records
             place[1] += 0 if event.right else event.records

@@ -1,7 +1,7 @@
 """One agent in a process of its own: ``python -m agentbus.demos.selfhealing._worker NAME ...``, started by `crew`.
 
 Four agents share its node: membership, detection, healing, and the scorer, which does the work. Nothing here is for the
-demo's sake but `Parent` and `Mischief`; take them out, and it is a program that survives.
+demo's sake but `ParentPipe` and `Misbehavior`; take them out, and it is a program that survives.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ from agentbus.sharding import local as shards
 from agentbus.transports._interface import Headers, LinkState, LinkWatcher, Stored
 from agentbus.transports.nats import NatsTransport
 
-from .._child_processes import Parent
-from ._scoring import Learner, Scoring, scores_of, unpack
+from .._child_processes import ParentPipe
+from ._scoring import Scoring, ShardModel, scores_of, unpack
 
 FIRST_BLOCK_S, LAST_BLOCK_S, GROWTH, BREATH_S = 0.05, 0.45, 1.25, 0.02
 """A slow agent's event loop is blocked for so long at first, at last, so many times longer each time, with so much
 time between. Not so long that it is taken for dead: that is another fault."""
 
 
-class Mischief:
+class Misbehavior:
     """One process's: none until it is switched on, and gone when the process is.
 
     Attributes:
@@ -73,12 +73,12 @@ class Mischief:
         wrong = [_drawn(first + offset) < share for offset in range(len(scores))]
         return np.where(wrong, 1.0 - scores, scores).astype("<f8").tobytes()
 
-    def state(self, state: Learner, own: bool) -> Learner:
+    def state(self, state: ShardModel, own: bool) -> ShardModel:
         """The state that is saved."""
         if not (own and self.poison):
             return state
         leaves = np.roll(state.leaves, 1, axis=1)
-        return Learner(state.shard, state.counted, leaves, state.last, state.masses, state.ranges)
+        return ShardModel(state.shard, state.counted, leaves, state.last, state.masses, state.ranges)
 
 
 def _drawn(record: int) -> float:
@@ -97,7 +97,7 @@ async def _burn() -> None:
         await asyncio.sleep(BREATH_S)
 
 
-class Rules(Policy):
+class DemoPolicy(Policy):
     """By default one that is slow is given less to do. Here it begins a new life at once."""
 
     @on_fault(SLOW, OVERLOADED)
@@ -133,26 +133,26 @@ class Scorer(ShardWorker):
         config: ShardConfig,
         standing: StandingView,
         scoring: Scoring,
-        mischief: Mischief,
+        mischief: Misbehavior,
     ) -> None:
         super().__init__(job, config=config, standing=standing)
         self.scoring = scoring
         self.mischief = mischief
 
-    def begin(self, shard: int) -> Learner:
+    def begin(self, shard: int) -> ShardModel:
         """Nothing is known."""
         return self.scoring.begin(shard)
 
-    def step(self, state: Learner, batch: bytes) -> bytes:
+    def step(self, state: ShardModel, batch: bytes) -> bytes:
         """Scores of a batch."""
         result = self.scoring.step(state, batch)
         return self.mischief.results(batch, result, own=unpack(batch).shard in self.held)
 
-    def snapshot(self, state: Learner) -> bytes:
+    def snapshot(self, state: ShardModel) -> bytes:
         """The checkpoint."""
         return self.scoring.snapshot(self.mischief.state(state, own=state.shard in self.held))
 
-    def restore(self, data: bytes) -> Learner:
+    def restore(self, data: bytes) -> ShardModel:
         """From a checkpoint."""
         return self.scoring.restore(data)
 
@@ -165,7 +165,7 @@ WATCH = WatchConfig(report_s=1.0, probe_s=0.5, stale_s=12.0, latency_floor_s=0.1
 now and then."""
 
 
-class Wire(NatsTransport):
+class ReportingTransport(NatsTransport):
     """The wire to the brokers; tells the demo when it is lost, and of writes that the server refuses.
 
     Args:
@@ -173,7 +173,7 @@ class Wire(NatsTransport):
         url, options: as in `NatsTransport`.
     """
 
-    def __init__(self, parent: Parent, url: str, **options: Any) -> None:
+    def __init__(self, parent: ParentPipe, url: str, **options: Any) -> None:
         super().__init__(url, **options)
         self._parent = parent
 
@@ -225,9 +225,9 @@ class Wire(NatsTransport):
             raise
 
 
-def node_of(arguments: argparse.Namespace, parent: Parent, agents: Mapping[str, Agent]) -> Node:
+def node_of(arguments: argparse.Namespace, parent: ParentPipe, agents: Mapping[str, Agent]) -> Node:
     """The node: of an identity, or of a name."""
-    wire = partial(Wire, parent)
+    wire = partial(ReportingTransport, parent)
     if arguments.identity:
         from agentbus.security import Identity  # which needs the extra
 
@@ -236,11 +236,11 @@ def node_of(arguments: argparse.Namespace, parent: Parent, agents: Mapping[str, 
     return Node(transport=transport, realm=arguments.realm, name=arguments.name, agents=agents)
 
 
-async def host(arguments: argparse.Namespace, parent: Parent) -> None:
+async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
     """Hosts the agents until SIGTERM, or until the demo is gone."""
-    mischief = Mischief()
+    mischief = Misbehavior()
     job = ShardJob(name=arguments.job, shards=arguments.shards, replicas=arguments.replicas)
-    healer = Healer(Rules(), config=HealingConfig.local(faulty=arguments.liars), on_restart=parent.restart)
+    healer = Healer(DemoPolicy(), config=HealingConfig.local(faulty=arguments.liars), on_restart=parent.restart)
     scorer = Scorer(
         job,
         config=replace(shards(), idle_s=LOOK_S, decide_s=LOOK_S, liars=arguments.liars),
@@ -289,7 +289,7 @@ def main() -> None:
     parser.add_argument("--liars", type=int, required=True, help="how many may lie at once")
     arguments = parser.parse_args()
     configure("info", json=True)
-    parent = Parent(arguments.name)
+    parent = ParentPipe(arguments.name)
     structlog.configure(processors=[parent.read_log, *structlog.get_config()["processors"]])
     try:
         import uvloop

@@ -23,10 +23,10 @@ from agentbus.observability._log_setup import configure
 from agentbus.observability._terminal import json_text
 
 from ._options import parse
-from ._runner import Plan
+from ._runner import ShuttlePlan
 from ._runner import run as watch
-from ._screen import Lines, Picture, introduction, show_verdict
-from ._summary import Verdict
+from ._screen import ShuttleLiveView, ShuttleLog, introduction, show_verdict
+from ._summary import ShuttleResult
 from ._telemetry import BadData, load
 
 
@@ -44,7 +44,7 @@ def run(options: Namespace) -> int:
     except BadData as error:
         print(error, file=sys.stderr)
         return USAGE
-    plan = Plan(
+    plan = ShuttlePlan(
         telemetry=telemetry,
         data=options.data,
         label=options.label,
@@ -56,12 +56,14 @@ def run(options: Namespace) -> int:
     )
     total = len(telemetry.records)
 
-    async def work(folder: Path) -> Verdict:
-        lines = Lines(console, total)
-        with open_screen(console, json=options.json, lines=lines, live=lambda view: Picture(view, total)) as screen:
+    async def work(folder: Path) -> ShuttleResult:
+        lines = ShuttleLog(console, total)
+        with open_screen(
+            console, json=options.json, lines=lines, live=lambda view: ShuttleLiveView(view, total)
+        ) as screen:
             return await watch(plan, options.url, folder, screen)
 
-    def finish(result: Verdict) -> bool:
+    def finish(result: ShuttleResult) -> bool:
         if options.json:
             print(json_text(result.as_json(), ensure_ascii=True))
         else:

@@ -14,8 +14,8 @@ import numpy as np
 
 from agentbus import Busy, Context, on, rpc
 
-from ._half_space_trees import Forest, Ranges
-from ._reference_window import Learner, profile_of
+from ._half_space_trees import HalfSpaceForest, Ranges
+from ._reference_window import ReferenceKeeper, profile_of
 from .v1.shuttle_pb2 import ROLE_DETECTOR, Batch, Noted, Scores, Tally, TallyRequest
 
 DESK = "alarm-desk"
@@ -25,12 +25,12 @@ PATIENCE_S = 1.0
 """Seconds to wait for profiles that are under way, before the others are asked."""
 
 
-class Detector(Learner):
+class Detector(ReferenceKeeper):
     """Scores records by half-space trees; learns from all detectors."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.forest: Forest | None = None
+        self.forest: HalfSpaceForest | None = None
         self.records = 0
 
     @on(Batch, durable="detectors", mailbox=1, ack_wait_s=ACK_WAIT_S, max_deliver=50)
@@ -43,7 +43,7 @@ class Detector(Learner):
         records = np.array(batch.values).reshape(-1, batch.channels)
         ranges = Ranges.of(records)
         if self.forest is None:
-            self.forest = Forest(batch.channels)
+            self.forest = HalfSpaceForest(batch.channels)
         paths = self.forest.walk((ranges if learned is None else learned.ranges).scale(records))
         scores = np.zeros(len(records)) if learned is None else self.forest.score(paths, learned.masses)
         noted = Scores(first=batch.first, scores=scores, detector=ctx.me)

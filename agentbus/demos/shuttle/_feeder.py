@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from agentbus import Context, Supervision, every, rpc
 
 from ._half_space_trees import WINDOW
-from ._reference_window import PARTS, Learner
+from ._reference_window import PARTS, ReferenceKeeper
 from ._telemetry import Telemetry, load
 from .v1.shuttle_pb2 import ROLE_ALARM_DESK, ROLE_DETECTOR, ROLE_FEEDER, Batch, Tally, TallyRequest
 
@@ -22,7 +22,7 @@ STALLED_S = 6.0
 """Seconds without a profile after which a window's missing parts are published once more."""
 
 
-class Feeder(Learner):
+class Feeder(ReferenceKeeper):
     """Replays a stream of records as durable events, once: a realm sees one replay.
 
     Args:

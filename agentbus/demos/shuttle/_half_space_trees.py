@@ -56,7 +56,7 @@ class Ranges:
         return (records - self.low) / np.where(width > 0, width, 1.0)
 
 
-class Forest:
+class HalfSpaceForest:
     """The trees' structure. It never changes; what is learned is a table of masses.
 
     Args:

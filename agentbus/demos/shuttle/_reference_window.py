@@ -5,7 +5,7 @@ profiles of all parts of window w has reference w; all who have it have the same
 against it, so that a score depends on the data only: not on who scored the record, nor on how many there were, nor
 on when. The first window is one part, since nobody knows yet how to scale; its records score 0.
 
-Invariant: a `Book` holds at most one reference, that of the newest complete window, and the parts of the next one.
+Invariant: a `ProfileCollector` holds at most one reference, that of the newest complete window, and the parts of the next one.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import numpy as np
 
 from agentbus import Agent, Context, Refused, on, rpc
 
-from ._half_space_trees import LEAVES, TREES, Counts, Forest, Paths, Ranges, masses
+from ._half_space_trees import LEAVES, TREES, Counts, HalfSpaceForest, Paths, Ranges, masses
 from .v1.shuttle_pb2 import Batch, Profile, Reference, ReferenceRequest
 
 PARTS = 4
@@ -25,7 +25,7 @@ PARTS = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Learned:
+class WindowReference:
     """What there is to know when a window is complete: its masses, and the ranges of all windows so far."""
 
     window: int
@@ -34,11 +34,11 @@ class Learned:
     ranges: Ranges
 
 
-class Book:
+class ProfileCollector:
     """Collects the profiles of one window after another."""
 
     def __init__(self) -> None:
-        self.learned: Learned | None = None
+        self.learned: WindowReference | None = None
         self._parts: dict[int, Profile] = {}
         self._complete = asyncio.Event()
 
@@ -66,10 +66,10 @@ class Book:
         if self.learned is not None:
             ranges[0] |= self.learned.ranges
         leaves = sum((read_leaves(part.leaves, "<u2") for part in parts), np.zeros((TREES, LEAVES), dtype=np.int64))
-        self.turn_to(Learned(profile.window, leaves, masses(leaves), ranges[0]))
+        self.turn_to(WindowReference(profile.window, leaves, masses(leaves), ranges[0]))
         return True
 
-    def turn_to(self, learned: Learned) -> None:
+    def turn_to(self, learned: WindowReference) -> None:
         """A window has become complete."""
         self.learned = learned
         self._parts = {}
@@ -87,7 +87,7 @@ class Book:
         return True
 
 
-def profile_of(batch: Batch, forest: Forest, paths: Paths, ranges: Ranges) -> Profile:
+def profile_of(batch: Batch, forest: HalfSpaceForest, paths: Paths, ranges: Ranges) -> Profile:
     """The profile of a batch whose records took these paths."""
     return Profile(
         window=batch.window,
@@ -104,14 +104,14 @@ def read_leaves(data: bytes, kind: str) -> Counts:
     return np.frombuffer(data, dtype=kind).reshape(TREES, LEAVES).astype(np.int64)
 
 
-class Learner(Agent):
+class ReferenceKeeper(Agent):
     """Keeps the book: hears every profile, and tells whoever missed some. The feeder and the detectors are learners.
 
     Profiles are live events, lost to whoever is not connected; `catch_up` closes the gap.
     """
 
     def __init__(self) -> None:
-        self.book = Book()
+        self.book = ProfileCollector()
 
     @on(Profile)
     async def hear(self, profile: Profile, ctx: Context) -> None:
@@ -133,11 +133,11 @@ class Learner(Agent):
 
     async def catch_up(self, window: int, ctx: Context) -> bool:
         """Asks all others for a window's reference; whether one had it."""
-        answers = await ctx.gather(Learner.tell, ReferenceRequest(window=window), timeout_s=1.0, at_most=1)
+        answers = await ctx.gather(ReferenceKeeper.tell, ReferenceRequest(window=window), timeout_s=1.0, at_most=1)
         for answer in answers:
             reference = answer.message
             if reference.window > self.book.window:
                 leaves = read_leaves(reference.leaves, "<u4")
                 ranges = Ranges(np.array(reference.low), np.array(reference.high))
-                self.book.turn_to(Learned(reference.window, leaves, masses(leaves), ranges))
+                self.book.turn_to(WindowReference(reference.window, leaves, masses(leaves), ranges))
         return self.book.window >= window

@@ -19,10 +19,10 @@ from agentbus import Agent, Context, Node, on
 from agentbus.demos._child_processes import MemberFailed
 from agentbus.demos._runner import Stalled
 
-from .._child_processes import Crew
+from .._child_processes import ChildProcesses
 from ._alarm_agent import LONGEST_PAGE
 from ._detector import DESK
-from ._summary import Member, Verdict, check, roc_auc
+from ._summary import AgentTotals, ShuttleResult, check, roc_auc
 from ._telemetry import Telemetry
 from ._worker import LIMITS
 from .v1.shuttle_pb2 import Ledger, LedgerRequest, Progress, Tally, TallyRequest
@@ -34,7 +34,7 @@ KILL_AT = 0.4
 """The share of the records after which a detector is killed, if one is to be."""
 
 
-class Screen(Protocol):
+class ShuttleScreen(Protocol):
     """What shows the progress."""
 
     def show(self, progress: Progress, killed: Sequence[str]) -> None:
@@ -43,7 +43,7 @@ class Screen(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class ShuttlePlan:
     """What to run. See `options`."""
 
     telemetry: Telemetry
@@ -70,7 +70,7 @@ class Viewer(Agent):
         self.reports.put_nowait(progress)
 
 
-class AgentProcesses(Crew):
+class AgentProcesses(ChildProcesses):
     """The feeder, the detectors and the alarm desk. None is restarted, and an unplanned exit fails the run.
 
     Args:
@@ -83,7 +83,7 @@ class AgentProcesses(Crew):
         process_ids: the process id of each agent, including killed agents.
     """
 
-    def __init__(self, plan: Plan, folder: Path, connection: Callable[[str], Sequence[str]]) -> None:
+    def __init__(self, plan: ShuttlePlan, folder: Path, connection: Callable[[str], Sequence[str]]) -> None:
         super().__init__(self._arguments, folder, self._record, restart_s=None)
         self._connection = connection
         self._options: dict[str, object] = {
@@ -111,7 +111,7 @@ class AgentProcesses(Crew):
             self.failed.set_exception(MemberFailed(text))
 
 
-async def run(plan: Plan, url: str | None, folder: Path, screen: Screen) -> Verdict:
+async def run(plan: ShuttlePlan, url: str | None, folder: Path, screen: ShuttleScreen) -> ShuttleResult:
     """Runs the plan on the broker at `url`, by default on a nats-server of its own in `folder`; a secure one in a realm
     of its own.
 
@@ -145,18 +145,20 @@ async def run(plan: Plan, url: str | None, folder: Path, screen: Screen) -> Verd
         return verdict
 
 
-async def _run(plan: Plan, node: Node, crew: AgentProcesses, viewer: Viewer, screen: Screen) -> Verdict:
+async def _run(
+    plan: ShuttlePlan, node: Node, crew: AgentProcesses, viewer: Viewer, screen: ShuttleScreen
+) -> ShuttleResult:
     for name in (DESK, *_detectors(plan), FEEDER):
         crew.start(name)
     progress = await _follow(plan, crew, viewer, screen)
     return await _judge(plan, node, crew, progress)
 
 
-def _detectors(plan: Plan) -> list[str]:
+def _detectors(plan: ShuttlePlan) -> list[str]:
     return [f"detector-{number}" for number in range(1, plan.detectors + 1)]
 
 
-async def _follow(plan: Plan, crew: AgentProcesses, viewer: Viewer, screen: Screen) -> Progress:
+async def _follow(plan: ShuttlePlan, crew: AgentProcesses, viewer: Viewer, screen: ShuttleScreen) -> Progress:
     """Until every record has a score; returns the last report."""
     loop = asyncio.get_running_loop()
     total = len(plan.telemetry.records)
@@ -183,7 +185,7 @@ async def _follow(plan: Plan, crew: AgentProcesses, viewer: Viewer, screen: Scre
             raise Stalled(f"no record was scored for {STALLED_S:g} s, after {seen} of {total}. The logs end:\n{tails}")
 
 
-async def _judge(plan: Plan, node: Node, crew: AgentProcesses, progress: Progress) -> Verdict:
+async def _judge(plan: ShuttlePlan, node: Node, crew: AgentProcesses, progress: Progress) -> ShuttleResult:
     total = len(plan.telemetry.records)
     scores: list[float] = []
     scored_by: list[int] = []
@@ -199,7 +201,7 @@ async def _judge(plan: Plan, node: Node, crew: AgentProcesses, progress: Progres
     if plan.kill and not crew.killed:
         problems = [*problems, "no detector was killed: the run was too short for it"]
     labels = plan.telemetry.labels
-    return Verdict(
+    return ShuttleResult(
         source=plan.telemetry.source,
         records=total,
         alarms=progress.alarms,
@@ -212,13 +214,15 @@ async def _judge(plan: Plan, node: Node, crew: AgentProcesses, progress: Progres
     )
 
 
-async def _members(plan: Plan, node: Node, crew: AgentProcesses, counts: dict[str, int]) -> Sequence[Member]:
+async def _members(
+    plan: ShuttlePlan, node: Node, crew: AgentProcesses, counts: dict[str, int]
+) -> Sequence[AgentTotals]:
     names = [FEEDER, *_detectors(plan), DESK]
     alive = len(names) - len(crew.killed)
     answers = await node.gather(TallyRequest(), Tally, timeout_s=30.0, at_most=alive)
     tallies = {answer.sender: answer.message for answer in answers}
     return [
-        Member(
+        AgentTotals(
             name=name,
             process=crew.process_ids[name],
             records=tallies[name].records if name in tallies else None,

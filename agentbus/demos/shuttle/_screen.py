@@ -9,8 +9,8 @@ from rich.console import Console
 from rich.live import Live
 from rich.table import Table
 
-from ._runner import Plan
-from ._summary import Verdict
+from ._runner import ShuttlePlan
+from ._summary import ShuttleResult
 from .v1.shuttle_pb2 import Progress
 
 LINE_S = 1.0
@@ -18,7 +18,7 @@ LINE_S = 1.0
 BAR = 40
 
 
-def introduction(plan: Plan) -> str:
+def introduction(plan: ShuttlePlan) -> str:
     """Return the text that explains the demo before it starts."""
     return (
         f"This demo searches {len(plan.telemetry.records):,} records ({plan.telemetry.source}) for anomalies. "
@@ -28,7 +28,7 @@ def introduction(plan: Plan) -> str:
     )
 
 
-class Lines:
+class ShuttleLog:
     """A line a second, for logs and pipes."""
 
     def __init__(self, console: Console, total: int) -> None:
@@ -47,7 +47,7 @@ class Lines:
             self._console.print(f"{progress.records:,} of {self._total:,} records, {progress.alarms:,} alarms{dead}")
 
 
-class Picture:
+class ShuttleLiveView:
     """A table that changes in place."""
 
     def __init__(self, live: Live, total: int) -> None:
@@ -73,7 +73,7 @@ class Picture:
         self._live.update(table)
 
 
-def show_verdict(console: Console, verdict: Verdict) -> None:
+def show_verdict(console: Console, verdict: ShuttleResult) -> None:
     """Prints the table and what it means."""
     table = Table(title=verdict.source)
     for column in ("agent", "process", "records seen", "records scored"):

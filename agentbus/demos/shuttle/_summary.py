@@ -15,7 +15,7 @@ NOBODY = -1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class AgentTotals:
     """One agent of the run.
 
     Attributes:
@@ -31,7 +31,7 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class ShuttleResult:
     """The result of a run.
 
     Attributes:
@@ -47,7 +47,7 @@ class Verdict:
     auc: float | None
     records_per_s: float
     elapsed_s: float
-    members: Sequence[Member] = field(default_factory=tuple)
+    members: Sequence[AgentTotals] = field(default_factory=tuple)
     problems: Sequence[str] = field(default_factory=tuple)
 
     @property

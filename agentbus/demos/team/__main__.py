@@ -28,24 +28,24 @@ def run(options: Namespace) -> int:
     from agentbus.observability._log_setup import configure
     from agentbus.observability._terminal import json_text
 
-    from ._approval_prompt import Person
-    from ._run_history import Story
+    from ._approval_prompt import ApprovalPrompt
+    from ._run_history import TeamHistory
     from ._runner import WORKERS, perform
-    from ._screen import Picture, Transcript, show_result
+    from ._screen import TeamLiveView, Transcript, show_result
 
     configure("error")
     console = open_console()
     live = console.is_terminal and not options.json
     transcript = Transcript(sys.stdout)
     tell, say = (str, str) if live or options.json else (transcript.tell, transcript.say)
-    person = Person(tell)
-    story = Story(tuple(WORKERS), tell, person.answer, say)
+    person = ApprovalPrompt(tell)
+    story = TeamHistory(tuple(WORKERS), tell, person.answer, say)
     began_s = time.monotonic()
 
     async def work(folder: Path) -> None:
         with ExitStack() as stack:
             if live:
-                view = Picture(story, person)
+                view = TeamLiveView(story, person)
                 stack.enter_context(Live(console=console, get_renderable=lambda: view, refresh_per_second=10))
                 stack.enter_context(person.at_terminal())
             await perform(story, person.key, folder, model=options.model, pace=options.pace)

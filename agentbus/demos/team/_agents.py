@@ -42,7 +42,7 @@ class Subtask(Message, package="team"):
     text: str
 
 
-class Watcher(Protocol):
+class SubtaskWatcher(Protocol):
     """Follows the work on one subtask."""
 
     def begins(self, deal: Deal[Part]) -> None:
@@ -58,10 +58,10 @@ class Watcher(Protocol):
         ...
 
 
-class Watchers(Protocol):
+class WatcherFactory(Protocol):
     """Whoever watches the planner."""
 
-    def watch(self, subtask: Subtask, ctx: Context) -> Watcher:
+    def watch(self, subtask: Subtask, ctx: Context) -> SubtaskWatcher:
         """Follows a new subtask."""
         ...
 
@@ -74,7 +74,7 @@ class Planner(Agent):
         watchers: see all answers as they come.
     """
 
-    def __init__(self, model: Model, watchers: Watchers) -> None:
+    def __init__(self, model: Model, watchers: WatcherFactory) -> None:
         self._model = model
         self._watchers = watchers
 
@@ -125,7 +125,7 @@ class Planner(Agent):
                 if not left:
                     raise
 
-    async def _answer(self, subtask: Subtask, watcher: Watcher, ctx: Context) -> str:
+    async def _answer(self, subtask: Subtask, watcher: SubtaskWatcher, ctx: Context) -> str:
         words: list[str] = []
         async with ctx.stream(subtask, Part, award=lowest_bid(), deadline_s=60.0) as answer:
             assert answer.deal is not None
@@ -137,7 +137,7 @@ class Planner(Agent):
         return "".join(words)
 
 
-class Worker(Agent):
+class TeamWorker(Agent):
     """Does subtasks of all kinds, one kind for less.
 
     Args:
@@ -170,7 +170,7 @@ class Worker(Agent):
         return f"ordered {item} for {cents / 100:.2f} euros"
 
 
-class Station(Agent):
+class TrainStation(Agent):
     """Knows when trains leave."""
 
     @tool(tags=["timetable"])

@@ -33,7 +33,7 @@ LOOKS, LOOK_S = 30, 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class ApprovalQuestion:
     """What the person is asked.
 
     Attributes:
@@ -50,7 +50,7 @@ def desk_of(worker: str) -> str:
     return f"{worker}-approvals"
 
 
-class Person:
+class ApprovalPrompt:
     """Signs answers to calls that wait.
 
     Args:
@@ -68,7 +68,7 @@ class Person:
         self._pressed: asyncio.Future[bool] | None = None
         self._one = asyncio.Lock()  # question at a time
         self.key = self._pair.public
-        self.question: Question | None = None
+        self.question: ApprovalQuestion | None = None
         self.there = False
 
     @contextmanager
@@ -126,7 +126,7 @@ class Person:
         wait_s = PATIENCE_S if self.there else ALONE_S
         loop = asyncio.get_running_loop()
         self._pressed = loop.create_future()
-        self.question = Question(text, loop.time() + wait_s)
+        self.question = ApprovalQuestion(text, loop.time() + wait_s)
         self._tell(text)
         try:
             async with asyncio.timeout(wait_s):

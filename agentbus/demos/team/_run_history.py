@@ -15,7 +15,7 @@ from ._agents import Subtask
 Kind: TypeAlias = Literal["worker", "words", "event", "trouble"]
 
 
-class Entry(NamedTuple):
+class Paragraph(NamedTuple):
     """A paragraph below a subtask."""
 
     kind: Kind
@@ -23,7 +23,7 @@ class Entry(NamedTuple):
 
 
 @dataclass(slots=True)
-class Member:
+class WorkerStatus:
     """A worker.
 
     Attributes:
@@ -39,7 +39,7 @@ class Member:
     tokens: int = 0
 
 
-class Story:
+class TeamHistory:
     """A run so far.
 
     Args:
@@ -63,8 +63,8 @@ class Story:
         approve: Callable[[Context, str], Awaitable[str]],
         say: Callable[[str], object] = str,
     ) -> None:
-        self.members = {name: Member() for name in names}
-        self.lanes: list[Lane] = []
+        self.members = {name: WorkerStatus() for name in names}
+        self.lanes: list[SubtaskHistory] = []
         self.planned = ""
         self.tokens = 0
         self.closed = False
@@ -87,9 +87,9 @@ class Story:
             member.state = "killed"
             self.tell(f"{name}: killed")
 
-    def watch(self, subtask: Subtask, ctx: Context) -> Lane:
+    def watch(self, subtask: Subtask, ctx: Context) -> SubtaskHistory:
         """Follows a subtask; see `agents.Watchers`."""
-        self.lanes.append(Lane(self, subtask, ctx))
+        self.lanes.append(SubtaskHistory(self, subtask, ctx))
         self.tell(f"planner: who does this? {subtask.skill}: {subtask.text}")
         return self.lanes[-1]
 
@@ -111,7 +111,7 @@ class Story:
         }
 
 
-class Lane:
+class SubtaskHistory:
     """The work on one subtask; an `agents.Watcher`.
 
     Attributes:
@@ -120,9 +120,9 @@ class Lane:
         done: whether that is the whole answer.
     """
 
-    def __init__(self, story: Story, subtask: Subtask, ctx: Context) -> None:
+    def __init__(self, story: TeamHistory, subtask: Subtask, ctx: Context) -> None:
         self.subtask = subtask
-        self.entries: list[Entry] = []
+        self.entries: list[Paragraph] = []
         self.answer = ""
         self.done = False
         self._story = story
@@ -148,9 +148,9 @@ class Lane:
         if part.text:
             self.answer += part.text
             if self.entries[-1].kind == "words":
-                self.entries[-1] = Entry("words", self.entries[-1].text + part.text)
+                self.entries[-1] = Paragraph("words", self.entries[-1].text + part.text)
             else:
-                self.entries.append(Entry("words", part.text.lstrip()))
+                self.entries.append(Paragraph("words", part.text.lstrip()))
         if part.tool:
             self._add("event", f"uses {part.tool}")
         if part.waits_for:
@@ -176,5 +176,5 @@ class Lane:
         )
 
     def _add(self, kind: Kind, text: str) -> None:
-        self.entries.append(Entry(kind, text))
+        self.entries.append(Paragraph(kind, text))
         self._story.tell(f"{self.subtask.skill}: {text}")

@@ -14,13 +14,13 @@ from typing import Any
 from agentbus import Node
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.demos._child_processes import Crew
+from agentbus.demos._child_processes import ChildProcesses
 from agentbus.membership import Membership, local
 from agentbus.testing import Cluster
 
-from ._agents import Planner, Station
+from ._agents import Planner, TrainStation
 from ._model_script import TASK, script
-from ._run_history import Story
+from ._run_history import TeamHistory
 
 REALM = "team"
 WORKERS = {"anna": ("research", 3), "bert": ("write", 2), "carla": ("order", 2)}
@@ -29,7 +29,7 @@ CUTS = {"anna": 24, "bert": 0}
 """After how many parts of an answer the first process of a worker is killed."""
 
 
-async def perform(story: Story, approver: str, folder: Path, *, model: str, pace: float) -> None:
+async def perform(story: TeamHistory, approver: str, folder: Path, *, model: str, pace: float) -> None:
     """Runs the demo.
 
     Args:
@@ -63,10 +63,10 @@ async def perform(story: Story, approver: str, folder: Path, *, model: str, pace
         agents = {
             "membership": Membership(local()),
             "planner": Planner(Model(model, url=url), story),
-            "station": Station(),
+            "station": TrainStation(),
         }
         async with (
-            Crew(command, folder, hear, restart_s=0.1) as crew,
+            ChildProcesses(command, folder, hear, restart_s=0.1) as crew,
             Node(broker, realm=REALM, name="office", agents=agents) as node,
         ):
             story.tell(f"{len(WORKERS)} workers start")
@@ -78,7 +78,7 @@ async def perform(story: Story, approver: str, folder: Path, *, model: str, pace
                 story.closed = True
 
 
-async def _work(story: Story, node: Node, ready: asyncio.Event) -> None:
+async def _work(story: TeamHistory, node: Node, ready: asyncio.Event) -> None:
     """Gives the planner its task when all workers are there."""
     await asyncio.to_thread(import_module, "openai")  # takes a second, while the workers start
     await ready.wait()

@@ -11,9 +11,9 @@ from rich.text import Text
 
 from agentbus.observability._terminal import printable_lines
 
-from ._approval_prompt import Person
+from ._approval_prompt import ApprovalPrompt
 from ._model_script import TASK
-from ._run_history import Lane, Story
+from ._run_history import SubtaskHistory, TeamHistory
 
 STYLES = {"worker": "bold cyan", "words": "", "event": "dim", "trouble": "bold red"}
 STATES = {"starts": "dim", "ready": "green", "killed": "bold red"}
@@ -27,7 +27,7 @@ OTHER_LINES = 13
 """Of the picture, beside the subtasks and their answers."""
 
 
-class Picture:
+class TeamLiveView:
     """The state of a run, drawn anew each time that it is shown.
 
     Args:
@@ -35,7 +35,7 @@ class Picture:
         person: may be asked something.
     """
 
-    def __init__(self, story: Story, person: Person) -> None:
+    def __init__(self, story: TeamHistory, person: ApprovalPrompt) -> None:
         self._story = story
         self._person = person
 
@@ -103,7 +103,7 @@ def _text(words: str, style: str = "") -> Text:
     return Text(printable_lines(words), style)
 
 
-def _tail(console: Console, lane: Lane, width: int, height: int) -> Text:
+def _tail(console: Console, lane: SubtaskHistory, width: int, height: int) -> Text:
     """The last lines of an answer."""
     lines: list[Text] = []
     for entry in lane.entries:
@@ -111,7 +111,7 @@ def _tail(console: Console, lane: Lane, width: int, height: int) -> Text:
     return Text("\n").join(lines[-height:])
 
 
-def show_result(console: Console, story: Story, elapsed_s: float) -> None:
+def show_result(console: Console, story: TeamHistory, elapsed_s: float) -> None:
     """Prints who has done what."""
     table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False, header_style="dim")
     for column in ("", "answered", "killed", "tokens"):

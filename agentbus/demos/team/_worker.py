@@ -1,6 +1,6 @@
 """One worker in a process of its own: ``python -m agentbus.demos.team._worker NAME ...``, started by `performance`.
 
-But for `Parent` and the power cut, this is what a program on each of your machines looks like.
+But for `ParentPipe` and the power cut, this is what a program on each of your machines looks like.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from typing import Any
 
 from agentbus import Node
 from agentbus.conversations import Model, Part, Session
-from agentbus.demos._child_processes import Parent
+from agentbus.demos._child_processes import ParentPipe
 from agentbus.membership import Membership, local
 from agentbus.observability._log_setup import configure
 from agentbus.security.approvals import Approvals
 
-from ._agents import Worker
+from ._agents import TeamWorker
 from ._approval_prompt import desk_of
 
 
-class PowerCut(Model):
+class CrashingModel(Model):
     """A model whose process is killed after some parts of its answers.
 
     Attributes:
@@ -41,13 +41,13 @@ class PowerCut(Model):
             yield part
 
 
-async def host(arguments: argparse.Namespace, parent: Parent) -> None:
+async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
     """Works until SIGTERM, or until the demo is gone."""
-    model = PowerCut(arguments.model, url=arguments.model_url)
+    model = CrashingModel(arguments.model, url=arguments.model_url)
     model.left = arguments.cut_after
     agents = {
         "membership": Membership(local()),
-        arguments.name: Worker(model, arguments.skill, arguments.cents),
+        arguments.name: TeamWorker(model, arguments.skill, arguments.cents),
         desk_of(arguments.name): Approvals([arguments.approver]),
     }
     async with Node(arguments.url, realm=arguments.realm, name=arguments.name, agents=agents) as node:
@@ -73,7 +73,7 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     configure("error", json=True)
-    asyncio.run(host(arguments, Parent(arguments.name)))
+    asyncio.run(host(arguments, ParentPipe(arguments.name)))
 
 
 if __name__ == "__main__":

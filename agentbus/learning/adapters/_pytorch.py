@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from ...errors import ConfigurationError
-from .._layout import Layout, NamedWeights, arrange
+from .._layout import ModelLayout, NamedWeights, arrange
 from .._learner import Learner
 from .._model import Plan, Update
 from .._weights import Array, Weights
@@ -70,7 +70,7 @@ class TorchLearner(Learner):
     def _result(self, given: Weights) -> list[Array]:
         """Read the module. A frozen array that the module has only rounded, to bfloat16 say, is returned as given."""
         found = read(self.model)
-        layout = Layout.of(found)
+        layout = ModelLayout.of(found)
         before, tensors = layout.arrange(given), list(self.model.state_dict().values())
         for place in layout.changed(before, found):
             if np.array_equal(_array(tensors[place].new_tensor(before[place])), found[place]):

@@ -17,7 +17,7 @@ from ...wire.v1.gossip_learning_pb2 import (
 )
 from .._model import NOT_FINITE, REFUSED, WRONG_SHAPE
 from .._weights import Forms, Vector
-from ._push_sum import Share
+from ._push_sum import PushSumShare
 
 __all__ = [
     "ArrayChunk",
@@ -69,13 +69,13 @@ def to_model(data: bytes, like: Vector) -> Vector:
     return model
 
 
-def from_share(run: int, share: Share, origin: ModelOrigin | None = None) -> ModelShare:
+def from_share(run: int, share: PushSumShare, origin: ModelOrigin | None = None) -> ModelShare:
     """The message with a share."""
     return ModelShare(run=run, round=share.number, mass=share.mass, model=from_vector(share.model), origin=origin)
 
 
-def to_share(message: ModelShare, like: Vector, data: bytes | None = None) -> Share:
+def to_share(message: ModelShare, like: Vector, data: bytes | None = None) -> PushSumShare:
     """Decode a share, with `data` in place of its model if given. Raises `ValueError` with the outcome."""
     if not (isfinite(message.mass) and 0.0 < message.mass <= MOST_MASS):
         raise ValueError(REFUSED)
-    return Share(message.round, message.mass, to_vector(message.model if data is None else data, like))
+    return PushSumShare(message.round, message.mass, to_vector(message.model if data is None else data, like))

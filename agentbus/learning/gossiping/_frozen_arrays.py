@@ -12,7 +12,7 @@ from ...agents._context import Context
 from ...errors import AgentBusError
 from .._weights import Array, forms, packed, unpack
 from ._codec import ArrayChunk, GossipIdentity, LearnerState, LearnerStateQuery
-from ._shared_model import SharedModel, hash_array
+from ._shared_model import GossipModel, hash_array
 
 CHUNK = 512 << 10
 """Bytes of a frozen array in one reply."""
@@ -20,7 +20,7 @@ CHUNK_S = 10.0
 """Seconds that one chunk may take."""
 
 
-async def agree(model: SharedModel, peers: Mapping[str, GossipIdentity], run: int, ctx: Context) -> None:
+async def agree(model: GossipModel, peers: Mapping[str, GossipIdentity], run: int, ctx: Context) -> None:
     """Replace each frozen array that differs from the chosen copy. An array that no peer provides is thawed."""
     voters: Mapping[str, Sequence[int]] = {name: peer.hashes for name, peer in peers.items() if peer.settled}
     voters = voters or {ctx.me: list(model.hashes)} | {name: peer.hashes for name, peer in peers.items()}
@@ -48,7 +48,7 @@ async def agree(model: SharedModel, peers: Mapping[str, GossipIdentity], run: in
             model.thaw([place])
 
 
-def chunk(model: SharedModel, wanted: ArrayChunk) -> bytes:
+def chunk(model: GossipModel, wanted: ArrayChunk) -> bytes:
     """Return the requested bytes of an array, or no bytes if the model has no such array."""
     if wanted.place >= len(model.base):
         return b""

@@ -9,13 +9,13 @@ from ...agents._context import Context
 from ...errors import AgentStopped, ConfigurationError, said
 from .._model import REFUSED, WRONG_SHAPE, Plan, Update
 from .._weights import Array, Vector, Weights, fault
-from ._shared_model import SharedModel, check_size
+from ._shared_model import GossipModel, check_size
 
 TRIES = 3
 """A learner whose `fit` raises so often in a row gives up."""
 
 
-class Trains(Protocol):
+class GossipLearner(Protocol):
     """What gossip needs of a learner: `agentbus.learning.Learner` has it."""
 
     federation: str
@@ -24,7 +24,7 @@ class Trains(Protocol):
     def fit(self, weights: Weights, plan: Plan) -> Update: ...
 
 
-class Trained(NamedTuple):
+class TrainingResult(NamedTuple):
     """The result.
 
     Attributes:
@@ -40,7 +40,7 @@ class Trained(NamedTuple):
     detail: str = ""
 
 
-class Training:
+class LocalTrainer:
     """Has a learner train, and counts its failures.
 
     Args:
@@ -49,13 +49,13 @@ class Training:
         plan: what the learner is told.
     """
 
-    def __init__(self, learner: Trains, like: SharedModel, plan: Mapping[str, Any]) -> None:
+    def __init__(self, learner: GossipLearner, like: GossipModel, plan: Mapping[str, Any]) -> None:
         self._learner = learner
         self._shared = like
         self._plan = plan
         self._failures = 0
 
-    async def train(self, model: Vector, number: int, stopped: Callable[[], bool], ctx: Context) -> Trained:
+    async def train(self, model: Vector, number: int, stopped: Callable[[], bool], ctx: Context) -> TrainingResult:
         """Trains a model for round `number`. Raises `AgentStopped` when `fit` has failed several times in a row."""
         plan = Plan(self._plan, number, stopped)
         try:
@@ -66,7 +66,7 @@ class Training:
             ctx.log.error("a learner could not train", round=number, why=text, exc_info=error)
             if self._failures >= TRIES:
                 raise AgentStopped(f"{text}: it has failed {TRIES} times in a row") from error
-            return Trained(model, REFUSED, detail=text)
+            return TrainingResult(model, REFUSED, detail=text)
         self._failures = 0
         if trained.fault:
             return trained
@@ -75,7 +75,7 @@ class Training:
         check_size(shared.like, shared.layout)
         return trained._replace(model=shared.layout.vector(new).astype(shared.like.dtype, copy=False))
 
-    def _fit(self, model: Vector, plan: Plan) -> tuple[Trained, list[Array], list[int]]:
+    def _fit(self, model: Vector, plan: Plan) -> tuple[TrainingResult, list[Array], list[int]]:
         """Return the outcome, the new weights, and the positions of the frozen arrays that `fit` has changed."""
         layout = self._shared.layout
         update: Any = self._learner.fit(self._shared.copy_weights(model), plan)
@@ -84,8 +84,8 @@ class Training:
         try:
             new = layout.arrange(update.weights)
         except ValueError as error:
-            return Trained(model, WRONG_SHAPE, detail=str(error)), [], []
+            return TrainingResult(model, WRONG_SHAPE, detail=str(error)), [], []
         if wrong := fault(new, layout.forms):
-            return Trained(model, wrong), [], []
+            return TrainingResult(model, wrong), [], []
         metrics = {str(name): float(value) for name, value in update.metrics.items()}
-        return Trained(model, metrics=metrics), new, layout.changed(self._shared.base, new)
+        return TrainingResult(model, metrics=metrics), new, layout.changed(self._shared.base, new)

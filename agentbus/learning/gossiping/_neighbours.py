@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ._topologies import Circle, Graph, is_connected, masses
+from ._topologies import CirculantGraph, Graph, is_connected, masses
 
 CREDIT = 2.0
 """How long a learner may hold up its neighbours on average, in multiples of the usual time of a round."""
@@ -56,7 +56,7 @@ class Neighbours:
         self.names = names
         found = self._graph(names)
         there = frozenset(names)
-        if not isinstance(self._graph, Circle):  # which is connected, and has no links but these
+        if not isinstance(self._graph, CirculantGraph):  # which is connected, and has no links but these
             found = {name: there.intersection(found.get(name, ())) - {name} for name in names}
             self.connected = is_connected(found)
             self.mass = masses(found)[self._me]

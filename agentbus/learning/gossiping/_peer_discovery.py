@@ -10,12 +10,12 @@ from typing import Any
 from ...agents._context import Context
 from ...errors import AgentBusError, ConfigurationError, TooFewReplies
 from ...messaging._serialization import full_name
-from .._layout import Layout, order
+from .._layout import ModelLayout, order
 from ._codec import GossipIdentity, LearnerState, LearnerStateQuery, short_hash
-from ._shared_model import SharedModel
+from ._shared_model import GossipModel
 
 
-class Identity:
+class ExperimentIdentity:
     """The identity of one peer's run.
 
     Args:
@@ -28,7 +28,7 @@ class Identity:
         settled: whether the peer has the frozen arrays of the run.
     """
 
-    def __init__(self, plan: Mapping[str, Any], model: SharedModel) -> None:
+    def __init__(self, plan: Mapping[str, Any], model: GossipModel) -> None:
         self._values = {name: short_hash(_canonical(value)) for name, value in plan.items()}
         self._model = model
         self.plan = short_hash(repr(sorted(self._values.items())))
@@ -49,7 +49,7 @@ class Identity:
     def difference(self, other: GossipIdentity, begun: bool) -> str:
         """Return why the other peer cannot belong to this run, or an empty string."""
         try:
-            theirs, ours = Layout.from_json(other.layout), self._model.layout
+            theirs, ours = ModelLayout.from_json(other.layout), self._model.layout
             if theirs.forms != ours.forms or len(other.hashes) != len(ours.forms):
                 return "its model has other shapes"
             places = order(theirs.names, ours.names)
@@ -72,7 +72,7 @@ class Identity:
         if self.plans.isdisjoint(other.plans):
             warnings.append("a learner with another plan starts together with this learner, and their models are mixed")
         self.plans.update(other.plans)
-        model.thaw(Layout.from_json(other.layout).shared)
+        model.thaw(ModelLayout.from_json(other.layout).shared)
         if any(other.hashes[place] != model.hashes[place] for place in model.layout.shared):
             warnings.append("a learner has other start weights, and the run continues because everything else is equal")
         return warnings
@@ -107,7 +107,7 @@ WAIT_S = 600.0
 QUERY = full_name(LearnerStateQuery)
 
 
-class Meeting:
+class PeerDiscovery:
     """The learners of a run, as far as this one knows.
 
     Args:
@@ -122,7 +122,7 @@ class Meeting:
         begun: whether one of them, or this one, has begun.
     """
 
-    def __init__(self, federation: str, run: int, identity: Identity) -> None:
+    def __init__(self, federation: str, run: int, identity: ExperimentIdentity) -> None:
         self._federation = federation
         self._run = run
         self._identity = identity

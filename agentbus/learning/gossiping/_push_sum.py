@@ -29,7 +29,7 @@ LEAST_MASS = 0.1
 its mass."""
 
 
-class Share(NamedTuple):
+class PushSumShare(NamedTuple):
     """What a learner sends to a neighbour.
 
     Attributes:
@@ -57,7 +57,7 @@ class Mean(NamedTuple):
     not_finite: tuple[str, ...]
 
 
-def mean(own: Share, shares: Mapping[str, Share]) -> Mean:
+def mean(own: PushSumShare, shares: Mapping[str, PushSumShare]) -> Mean:
     """The mean of a learner's own model and of others', by their masses. Takes long for large models."""
     finite = {name: share for name, share in sorted(shares.items()) if bool(np.isfinite(share.model).all())}
     masses = [share.mass / (1 + max(0, own.number - share.number)) for share in finite.values()]
@@ -68,7 +68,7 @@ def mean(own: Share, shares: Mapping[str, Share]) -> Mean:
     return Mean(model, tuple(finite), tuple(sorted(shares.keys() - finite.keys())))
 
 
-class Mixing:
+class PushSumState:
     """One learner's model, and the shares that it has been sent. Each share counts once.
 
     Args:
@@ -82,20 +82,20 @@ class Mixing:
     def __init__(self, start: Vector) -> None:
         self.number = 0
         self.model = start
-        self._due: dict[str, Share] = {}  # by sender, for the present round
-        self._early: dict[str, Share] = {}  # for the next one
+        self._due: dict[str, PushSumShare] = {}  # by sender, for the present round
+        self._early: dict[str, PushSumShare] = {}  # for the next one
         self._counted: dict[str, int] = {}  # the last round of which a sender's share is in the model
         self._joined = 0  # shares of earlier rounds are in the model that was taken over
 
-    def divide(self, trained: Vector, receivers: int, mass: float, extrapolate: Extrapolate = np.add) -> Share:
+    def divide(self, trained: Vector, receivers: int, mass: float, extrapolate: Extrapolate = np.add) -> PushSumShare:
         """Takes the result of the training, and this learner's mass. Returns the share that each of the receivers gets,
         and this learner keeps. `extrapolate` adds the extra change that makes up for a mass other than 1."""
         gain = 1.0 / max(LEAST_MASS, mass) - 1.0
         if abs(gain) > 1e-9:
             trained = extrapolate(trained, (trained - self.model) * trained.dtype.type(gain))
-        return Share(self.number + 1, mass / (receivers + 1), trained)
+        return PushSumShare(self.number + 1, mass / (receivers + 1), trained)
 
-    def take(self, sender: str, share: Share) -> bool:
+    def take(self, sender: str, share: PushSumShare) -> bool:
         """Keeps a share until the mean is taken. Returns False for one that has come before, is in the model already,
         or is two rounds ahead: this learner is behind then."""
         slot = self._early if share.number > self.number + 1 else self._due
@@ -105,7 +105,7 @@ class Mixing:
         slot[sender] = share
         return True
 
-    def collect(self) -> Mapping[str, Share]:
+    def collect(self) -> Mapping[str, PushSumShare]:
         """Hands over the shares for this round, for `mean`."""
         due, self._due = self._due, {}
         self._counted.update((sender, share.number) for sender, share in due.items())

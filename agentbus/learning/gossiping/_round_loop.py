@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from ...agents._context import Context
 from ...errors import AgentBusError, AgentStopped, said
 from ...messaging._large_send import SLOWEST
-from .._layout import Layout
+from .._layout import ModelLayout
 from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
 from .._weights import Array, Vector
 from . import _frozen_arrays
@@ -26,15 +26,15 @@ from ._codec import (
     to_model,
     to_share,
 )
-from ._local_training import Trained, Training, Trains
+from ._local_training import GossipLearner, LocalTrainer, TrainingResult
 from ._neighbours import Neighbours
-from ._peer_discovery import Identity, Meeting
-from ._push_sum import Mixing, Share, mean
-from ._shared_model import OTHER_FROZEN, SharedModel
+from ._peer_discovery import ExperimentIdentity, PeerDiscovery
+from ._push_sum import PushSumShare, PushSumState, mean
+from ._shared_model import OTHER_FROZEN, GossipModel
 from ._topologies import Graph
 
 
-class Outbox:
+class ShareSender:
     """What is on its way: one message for each neighbour at most."""
 
     def __init__(self) -> None:
@@ -82,21 +82,21 @@ KEPT = 1_000
 """Rounds that are remembered."""
 
 
-class Task(NamedTuple):
+class GossipSettings(NamedTuple):
     """What a learner is to do: see the arguments of `Gossip`."""
 
-    learner: Trains
+    learner: GossipLearner
     start: list[Array]
     graph: Graph
     rounds: int
     federation: str
     enough: int
     plan: Mapping[str, Any]
-    layout: Layout
+    layout: ModelLayout
     hashes: Sequence[int]
 
 
-class Course:
+class RoundLoop:
     """One learner's rounds.
 
     Args:
@@ -111,9 +111,9 @@ class Course:
         meeting: the other learners.
     """
 
-    def __init__(self, task: Task, me: str) -> None:
-        self._shared = SharedModel(task.layout, task.start, task.hashes)
-        self._identity = Identity(task.plan, self._shared)
+    def __init__(self, task: GossipSettings, me: str) -> None:
+        self._shared = GossipModel(task.layout, task.start, task.hashes)
+        self._identity = ExperimentIdentity(task.plan, self._shared)
         self.final: Vector | None = None if task.rounds else self._shared.like
         self.error: AgentBusError | None = None
         self.done: deque[Done] = deque(maxlen=KEPT)
@@ -121,11 +121,11 @@ class Course:
         self._task = task
         self._me = me
         self._run = run_id(task.federation, task.rounds, task.layout.forms)
-        self.meeting = Meeting(task.federation, self._run, self._identity)
-        self._mixing = Mixing(self._shared.like)
+        self.meeting = PeerDiscovery(task.federation, self._run, self._identity)
+        self._mixing = PushSumState(self._shared.like)
         self._near = Neighbours(me, task.graph)
-        self._training = Training(task.learner, self._shared, task.plan)
-        self._outbox = Outbox()
+        self._training = LocalTrainer(task.learner, self._shared, task.plan)
+        self._outbox = ShareSender()
         self._heard = asyncio.Event()
         self._refused: dict[str, str] = {}  # in this round
         self._warned: set[str] = set()
@@ -297,7 +297,7 @@ class Course:
                 self._refuse(name, str(error), ctx)
         return False
 
-    async def _share(self, model: Vector, patience_s: float, ctx: Context) -> Share:
+    async def _share(self, model: Vector, patience_s: float, ctx: Context) -> PushSumShare:
         """Sends the neighbours their shares; returns this learner's own."""
         mixing, near = self._mixing, self._near
         timely = await self._outbox.free(near.timely, patience_s)
@@ -322,7 +322,7 @@ class Course:
 
     # -- what is told --------------------------------------------------------------------------------------------------
 
-    def _note(self, trained: Trained, counted: Sequence[str]) -> None:
+    def _note(self, trained: TrainingResult, counted: Sequence[str]) -> None:
         there, silent = self.meeting.names, self._near.sources - set(counted)
         left_out = {name: self._refused.get(name, LATE if name in there else DIED) for name in sorted(silent)}
         if trained.fault:

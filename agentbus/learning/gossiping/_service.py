@@ -13,13 +13,13 @@ from ...agents._context import Context
 from ...agents._decorators import every, lifespan, on, on_start, rpc
 from ...agents._supervision import Supervision
 from ...errors import Closed, ConfigurationError
-from .._layout import Layout, check_finite
+from .._layout import ModelLayout, check_finite
 from .._local_model import own_weights
 from .._model import Done
 from .._weights import Array, Weights, arrays
 from ._codec import LearnerState, LearnerStateQuery, ModelShare
-from ._local_training import Trains
-from ._round_loop import LOOK_S, Course, Task
+from ._local_training import GossipLearner
+from ._round_loop import LOOK_S, GossipSettings, RoundLoop
 from ._shared_model import check_size, hash_array
 from ._topologies import Graph, exponential
 
@@ -52,7 +52,7 @@ class Gossip(Agent):
 
     def __init__(
         self,
-        learner: Trains,
+        learner: GossipLearner,
         start: Weights,
         *,
         graph: Graph | None = None,
@@ -79,8 +79,10 @@ class Gossip(Agent):
         check_size(layout.vector(first), layout)
         federation = check_name(learner.federation if name is None else name, "federation")
         plan, hashes = {"epochs": 1, **plan}, [hash_array(each) for each in first]
-        self._task = Task(learner, first, graph or exponential(), rounds, federation, enough, plan, layout, hashes)
-        self._course: Course | None = None
+        self._task = GossipSettings(
+            learner, first, graph or exponential(), rounds, federation, enough, plan, layout, hashes
+        )
+        self._course: RoundLoop | None = None
 
     # -- for the application -------------------------------------------------------------------------------------------
 
@@ -137,7 +139,7 @@ class Gossip(Agent):
     @on_start
     async def begin(self, ctx: Context) -> None:
         """Begins with the first weights."""
-        self._course = Course(self._task, ctx.me)
+        self._course = RoundLoop(self._task, ctx.me)
 
     @lifespan
     async def learn(self, ctx: Context) -> None:
@@ -170,13 +172,13 @@ class Gossip(Agent):
         assert isinstance(now, Gossip)
         return now
 
-    def _running(self) -> Course:
+    def _running(self) -> RoundLoop:
         assert self._course is not None  # `begin` runs first
         return self._course
 
 
-def _layout(start: Weights, learner: Trains) -> Layout:
+def _layout(start: Weights, learner: GossipLearner) -> ModelLayout:
     """Describe the model. A plain list takes the names and kinds of the learner's own model."""
-    layout = Layout.of(start)
+    layout = ModelLayout.of(start)
     own = None if layout.names else own_weights(learner)
-    return layout if own is None else layout.adopt(Layout.of(own))
+    return layout if own is None else layout.adopt(ModelLayout.of(own))

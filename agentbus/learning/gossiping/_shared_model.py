@@ -14,7 +14,7 @@ import numpy as np
 
 from ...errors import ConfigurationError
 from ...messaging._large_send import MOST
-from .._layout import Kind, Layout, digest
+from .._layout import ArrayKind, ModelLayout, digest
 from .._model import WRONG_SHAPE
 from .._weights import Array, Vector, Weights
 from ._codec import ModelOrigin, from_vector, short_hash, to_vector
@@ -24,7 +24,7 @@ FRAME_BYTES = 1_024
 OTHER_FROZEN = "its frozen arrays differ"
 
 
-class SharedModel:
+class GossipModel:
     """Converts between whole models, vectors and received bytes while arrays thaw.
 
     Args:
@@ -39,7 +39,7 @@ class SharedModel:
         like: the vector of `base` in the current layout.
     """
 
-    def __init__(self, layout: Layout, start: Weights, hashes: Sequence[int]) -> None:
+    def __init__(self, layout: ModelLayout, start: Weights, hashes: Sequence[int]) -> None:
         self.layout = layout
         self.base = list(start)
         self.hashes = list(hashes)
@@ -98,11 +98,13 @@ class SharedModel:
     def _weights(self, vector: Vector) -> list[Array]:
         return self._layouts[vector.size].model(vector, self.base)
 
-    def _omitting(self, places: set[int]) -> Layout:
+    def _omitting(self, places: set[int]) -> ModelLayout:
         kinds = self.layout.whole().kinds
         if max(places, default=0) >= len(kinds):
             raise ValueError(WRONG_SHAPE)
-        return replace(self.layout, kinds=tuple(Kind.FROZEN if at in places else kind for at, kind in enumerate(kinds)))
+        return replace(
+            self.layout, kinds=tuple(ArrayKind.FROZEN if at in places else kind for at, kind in enumerate(kinds))
+        )
 
     def _hash(self, places: Sequence[int]) -> int:
         return short_hash(repr([self.hashes[place] for place in places])) if places else 0
@@ -113,7 +115,7 @@ def hash_array(array: Array) -> int:
     return int.from_bytes(digest([array])[:8], "little")
 
 
-def check_size(vector: Vector, layout: Layout) -> None:
+def check_size(vector: Vector, layout: ModelLayout) -> None:
     """Raise `ConfigurationError` if a vector does not fit into a message."""
     if vector.nbytes + 3 * len(layout.frozen) > MOST - FRAME_BYTES:
         raise ConfigurationError(

@@ -20,7 +20,7 @@ STEPS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class Circle:
+class CirculantGraph:
     """A regular graph: all learners stand in a circle, and each is linked with those at the same distances, both ways.
 
     Attributes:
@@ -42,22 +42,22 @@ class Circle:
 
 def ring() -> Graph:
     """Each learner with the two beside it: the least traffic, and the slowest to agree."""
-    return Circle("ring", lambda _: (1,))
+    return CirculantGraph("ring", lambda _: (1,))
 
 
 def exponential() -> Graph:
     """Each learner with those at the distances 1, 2, 4 and so on: `n` learners have about ``2 log2(n)`` neighbours, and
     news reach all in ``log2(n)`` rounds (Assran et al. 2019, there with one-way links)."""
-    return Circle("exponential", lambda count: [1 << power for power in range((count // 2).bit_length())])
+    return CirculantGraph("exponential", lambda count: [1 << power for power in range((count // 2).bit_length())])
 
 
 def complete() -> Graph:
     """Each learner with every other one."""
-    return Circle("complete", range)
+    return CirculantGraph("complete", range)
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class ExplicitGraph:
     """Links that were written down. Those of learners that are not there are left out."""
 
     to: Links
@@ -83,7 +83,7 @@ def links(to: Links) -> Graph:
     )
     if not right:
         raise ConfigurationError(f"links({to!r}): write who sends to whom: links({{'a': ['b'], 'b': ['a']}})")
-    return Given({name: frozenset(others) for name, others in to.items()})
+    return ExplicitGraph({name: frozenset(others) for name, others in to.items()})
 
 
 def is_connected(to: Links) -> bool:

@@ -28,7 +28,7 @@ class Scheme(Protocol):
         """The scheme's name, by which a learner makes its own side: one of `KINDS`."""
         ...
 
-    def server(self, names: Sequence[str], size: int) -> Server:
+    def server(self, names: Sequence[str], size: int) -> SchemeServer:
         """The coordinator's side of one round.
 
         Args:
@@ -42,7 +42,7 @@ class Scheme(Protocol):
         ...
 
 
-class Server(Protocol):
+class SchemeServer(Protocol):
     """The coordinator's side of one round."""
 
     @property
@@ -73,7 +73,7 @@ class Server(Protocol):
         ...
 
 
-class Client(Protocol):
+class SchemeClient(Protocol):
     """A learner's side of one round."""
 
     def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
@@ -90,7 +90,7 @@ class Client(Protocol):
         ...
 
 
-def client(kind: str, name: str) -> Client:
+def client(kind: str, name: str) -> SchemeClient:
     """A learner's side of a new round.
 
     Args:
@@ -103,7 +103,7 @@ def client(kind: str, name: str) -> Client:
     """
     if kind not in KINDS:
         raise ValueError(f"{kind!r} is no kind of privacy: use one of {', '.join(KINDS)}")
-    return cast("Client", import_module(f"{__name__}.{kind}").client(name))
+    return cast("SchemeClient", import_module(f"{__name__}.{kind}").client(name))
 
 
 __all__: list[str] = []

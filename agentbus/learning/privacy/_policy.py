@@ -16,7 +16,7 @@ Privacy: TypeAlias = Scheme | Noise | Sequence[Scheme | Noise]
 """`masks`, `homomorphic` or `noise`, or a list with one of the first two and `noise`."""
 
 
-class Offer(NamedTuple):
+class OfferedPrivacy(NamedTuple):
     """The privacy of a round, as a learner sees it.
 
     Attributes:
@@ -36,14 +36,14 @@ class Offer(NamedTuple):
         noisy = f"noise(sigma={self.sigma:g}, clip={self.clip:g})" if self.clip else ""
         return " and ".join(filter(None, [hiding, noisy])) or "no privacy"
 
-    def meets(self, required: Offer) -> bool:
+    def meets(self, required: OfferedPrivacy) -> bool:
         """Return whether this offer protects a learner at least as well. Epsilon does not depend on `clip`."""
         hidden = not required.scheme or (self.scheme == required.scheme and self.threshold >= required.threshold)
         return hidden and self.sigma >= required.sigma
 
 
 @dataclass(frozen=True, slots=True)
-class Policy:
+class PrivacyPolicy:
     """The argument `privacy` or the attribute `requires`, split into its parts.
 
     Attributes:
@@ -55,7 +55,7 @@ class Policy:
     noise: Noise | None = None
 
     @classmethod
-    def of(cls, given: object, what: str) -> Policy:
+    def of(cls, given: object, what: str) -> PrivacyPolicy:
         """Split a user's value. Raises `ConfigurationError`, whose message calls the value `what`."""
         parts = cast("Sequence[object]", given) if isinstance(given, list | tuple) else [] if given is None else [given]
         noises = [each for each in parts if isinstance(each, Noise)]
@@ -68,11 +68,11 @@ class Policy:
         return cls(schemes[0] if schemes else None, noises[0] if noises else None)
 
     @property
-    def offer(self) -> Offer:
+    def offer(self) -> OfferedPrivacy:
         """The policy as learners see it."""
         kind = "" if self.scheme is None else self.scheme.kind
         sigma, clip = (0.0, 0.0) if self.noise is None else (self.noise.sigma, self.noise.clip)
-        return Offer(kind, getattr(self.scheme, "threshold", 0), sigma, clip)
+        return OfferedPrivacy(kind, getattr(self.scheme, "threshold", 0), sigma, clip)
 
     @property
     def least(self) -> int:

@@ -18,14 +18,14 @@ from numpy.typing import NDArray
 from .._weights import Vector
 
 if TYPE_CHECKING:
-    from . import Client, Scheme, Server
+    from . import Scheme, SchemeClient, SchemeServer
 
 LENGTH = Struct("<Q")
 """Precedes a message, and gives the length of its first part."""
 
 
 class TwoSumsServer:
-    """The coordinator's side of one round: see `Server`. It raises the errors of `Scheme.server`.
+    """The coordinator's side of one round: see `SchemeServer`. It raises the errors of `Scheme.server`.
 
     Args:
         scheme: hides both sums.
@@ -36,8 +36,8 @@ class TwoSumsServer:
 
     def __init__(self, scheme: Scheme, names: Sequence[str], at: Vector, trained: NDArray[np.bool_]) -> None:
         self._trained, self._units = trained, _units(at, trained)
-        self._first: Server = scheme.server(names, at.size - self._units.size)
-        self._second: Server = scheme.server(names, self._units.size)
+        self._first: SchemeServer = scheme.server(names, at.size - self._units.size)
+        self._second: SchemeServer = scheme.server(names, self._units.size)
 
     @property
     def fits(self) -> bool:
@@ -80,7 +80,7 @@ class TwoSumsServer:
 
 
 class TwoSumsClient:
-    """A learner's side of one round: see `Client`.
+    """A learner's side of one round: see `SchemeClient`.
 
     Args:
         client: creates a learner's side of the scheme.
@@ -88,7 +88,7 @@ class TwoSumsClient:
         trained: the mask of the trained numbers in the vector.
     """
 
-    def __init__(self, client: Callable[[], Client], at: Vector, trained: NDArray[np.bool_]) -> None:
+    def __init__(self, client: Callable[[], SchemeClient], at: Vector, trained: NDArray[np.bool_]) -> None:
         self._trained, self._units = trained, _units(at, trained)
         self._first, self._second = client(), client()
 

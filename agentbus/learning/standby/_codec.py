@@ -6,8 +6,8 @@ from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...wire.v1.learning_state_pb2 import LearningState
-from .._identity import Call, Identity
-from .._layout import Layout
+from .._identity import RoundsCall, RunIdentity
+from .._layout import ModelLayout
 from .._weights import Form
 from ..privacy._accounting import Account, Release
 from ._model import Record
@@ -50,7 +50,7 @@ def decode(value: bytes, what: str) -> Record:
     )
 
 
-def _from_identity(identity: Identity) -> LearningState.Identity:
+def _from_identity(identity: RunIdentity) -> LearningState.Identity:
     return LearningState.Identity(
         training=identity.training,
         start_hash=identity.start_hash,
@@ -66,16 +66,16 @@ def _from_identity(identity: Identity) -> LearningState.Identity:
     )
 
 
-def _to_identity(read: LearningState.Identity) -> Identity:
-    start = Layout.from_json(read.start_layout)
-    return Identity(
+def _to_identity(read: LearningState.Identity) -> RunIdentity:
+    start = ModelLayout.from_json(read.start_layout)
+    return RunIdentity(
         training=read.training,
         start_hash=read.start_hash,
         start_layout=start,
         settings=dict(sorted(read.settings.items())),
-        calls=tuple(Call(each.plan_hash, each.plan, each.rounds) for each in read.calls),
+        calls=tuple(RoundsCall(each.plan_hash, each.plan, each.rounds) for each in read.calls),
         call_count=read.call_count,
-        layout=Layout.from_json(read.layout) if read.layout else start,
+        layout=ModelLayout.from_json(read.layout) if read.layout else start,
         frozen_hash=read.frozen_hash,
         rounds=read.rounds,
     )

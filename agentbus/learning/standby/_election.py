@@ -24,7 +24,7 @@ MISSED_POLLS = 3
 lost its connection reconnects sooner."""
 
 
-class Turn:
+class LeaderElection:
     """One coordinator's turn: awaited, then held until `end`.
 
     Args:

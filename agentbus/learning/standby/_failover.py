@@ -16,10 +16,10 @@ from ...transports._stream_specs import default
 from .._weights import Weights, pack
 from ..privacy._accounting import Account, latest
 from ._codec import encode
-from ._election import CONFIG, Turn
-from ._large_weights import Numbers
+from ._election import CONFIG, LeaderElection
+from ._large_weights import LargeWeightStore
 from ._model import Record, Relation, Saved, record_of, saved_of
-from ._run_store import RETRY_S, Records
+from ._run_store import RETRY_S, RunStore
 
 if TYPE_CHECKING:
     from ...runtime._node import Node
@@ -43,7 +43,7 @@ async def open_bucket(node: Node) -> Bucket:
     return await Bucket.open(node.transport, BUCKET, realm=node.subjects.realm, max_bytes=BUCKET_BYTES)
 
 
-class Post:
+class CoordinatorFailover:
     """The post of one federation's coordinator. Use it with ``async with``, several times if you like: it remembers the
     runs that it has seen, so that a second run here is the second one elsewhere, too.
 
@@ -62,16 +62,16 @@ class Post:
         self._me = f"{node.name}/{next(_numbers)}"
         self._seen: int | None = None  # the last run that is over for this coordinator
         self._run = 0
-        self._turn: Turn | None = None
+        self._turn: LeaderElection | None = None
         self._next: Saved | None = None
         self._saving: asyncio.Task[None] | None = None
         self._relate: Callable[[Record], Relation] = lambda _: Relation.SAME
         self._check: Callable[[Record], None] = lambda _: None
         self.record = Record()
 
-    def again(self) -> Post:
+    def again(self) -> CoordinatorFailover:
         """A new post for the next run here; this one may not be left yet."""
-        post = Post(self._node, self._name)
+        post = CoordinatorFailover(self._node, self._name)
         post._seen = self._seen
         return post
 
@@ -79,10 +79,10 @@ class Post:
         """Opens the storage, as soon as there is a link. Raises `StorageFailed`."""
         node, under = self._node, f"{self._name}.learning"
         self._bucket = await self._opened()
-        self._records = Records(self._bucket, under, node.log)
-        self._accounts = Records(self._bucket, f"{under}.account", node.log)
-        self._frozen = Records(self._bucket, f"{under}.frozen", node.log)
-        self._large = Numbers(node, self._bucket, f"{under}.waits", self._me)
+        self._records = RunStore(self._bucket, under, node.log)
+        self._accounts = RunStore(self._bucket, f"{under}.account", node.log)
+        self._frozen = RunStore(self._bucket, f"{under}.frozen", node.log)
+        self._large = LargeWeightStore(node, self._bucket, f"{under}.waits", self._me)
         self._lease = f"{under}.lease"
         return self
 
@@ -152,7 +152,7 @@ class Post:
             self._seen = newest.run if newest.finished else newest.run - 1
         ended = self._ended(records)
         if ended is None:
-            self._turn = Turn(self._node, self._bucket, self._lease, self._me)
+            self._turn = LeaderElection(self._node, self._bucket, self._lease, self._me)
             ended = await self._turn.come(self._look) or await self._claim(self._turn.token)
         self.record = ended
         try:
@@ -243,7 +243,7 @@ class Post:
         Raises:
             Conflict: another coordinator has changed the record meanwhile.
         """
-        self._turn = self._turn or Turn(self._node, self._bucket, self._lease, self._me)
+        self._turn = self._turn or LeaderElection(self._node, self._bucket, self._lease, self._me)
         await self._records.write(replace(self.record, token=await self._turn.held(), finished=False))
         self._run = self.record.run
 
@@ -256,7 +256,7 @@ class Post:
         """
         await self._leave()
         await self._check_permission()
-        turn = self._turn = Turn(self._node, self._bucket, self._lease, self._me)
+        turn = self._turn = LeaderElection(self._node, self._bucket, self._lease, self._me)
         if (holder := await turn.unless_held()) is not None:
             raise Busy(
                 f"The run of the federation {self._name!r} cannot be given up, because a coordinator on the node "

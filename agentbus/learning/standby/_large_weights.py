@@ -21,7 +21,7 @@ STAYS_S = 600.0
 LOOK_S = 0.25
 
 
-class Numbers:
+class LargeWeightStore:
     """Those of one federation, as one coordinator keeps and fetches them.
 
     Args:

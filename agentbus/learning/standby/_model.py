@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from ...errors import CheckpointInvalid
-from .._identity import Identity
+from .._identity import RunIdentity
 from .._weights import Array, Forms, Vector, Weights, forms, unpack
 from ..privacy._accounting import Account
 
@@ -39,7 +39,7 @@ class Saved:
     weights: Weights
     server: tuple[Vector, ...] = ()
     finished: bool = False
-    identity: Identity | None = None
+    identity: RunIdentity | None = None
     account: Account | None = None
 
     @property
@@ -73,7 +73,7 @@ class Record:
     weights: int = 0
     data: bytes = b""
     content: str = ""
-    identity: Identity | None = None
+    identity: RunIdentity | None = None
     account: Account | None = None
 
     @property

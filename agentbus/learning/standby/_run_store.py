@@ -23,7 +23,7 @@ RETRY_S = 0.25
 """Seconds until the storage is asked again when it did not answer."""
 
 
-class Records:
+class RunStore:
     """Those of one federation.
 
     Args:

@@ -12,23 +12,23 @@ from rich.console import Console
 from rich.live import Live
 
 from agentbus.demos.learn._html_report import page
-from agentbus.demos.learn._options import Plan
-from agentbus.demos.learn._run_history import Absence, Story
-from agentbus.demos.learn._screen import Picture, sentence, show_result
+from agentbus.demos.learn._options import LearningPlan
+from agentbus.demos.learn._run_history import Absence, LearningHistory
+from agentbus.demos.learn._screen import LearningLiveView, sentence, show_result
 
 
-def tell(story: Story, name: str, number: int, accuracy: float, now_s: float, **left_out: str) -> None:
+def tell(story: LearningHistory, name: str, number: int, accuracy: float, now_s: float, **left_out: str) -> None:
     counted = [other for other in story.plan.names if other not in left_out]
     numbers = {"number": number, "loss": 0.5, "accuracy": accuracy}
     assert story.hear(name, {"word": "round", **numbers, "counted": counted, "left_out": left_out}, now_s)
 
 
 @pytest.fixture
-def story() -> Story:
+def story() -> LearningHistory:
     """Three learners; the one that leaves is away from 2 s to 6 s after the first round."""
-    plan = Plan(agents=3, rounds=10)
+    plan = LearningPlan(agents=3, rounds=10)
     (leaver,) = plan.leavers
-    story = Story(plan, {name: [index, index + 1] for index, name in enumerate(plan.names)})
+    story = LearningHistory(plan, {name: [index, index + 1] for index, name in enumerate(plan.names)})
     assert not story.hear(leaver, {"word": "started", "process": 1}, 90.0)
     for name in plan.names:
         tell(story, name, 1, 0.3, 100.0)
@@ -36,13 +36,13 @@ def story() -> Story:
     return story
 
 
-def finish(story: Story) -> None:
+def finish(story: LearningHistory) -> None:
     for name in story.plan.names:
         story.hear(name, {"word": "finished", "accuracy": 0.9}, 106.0)
     story.alone, story.together = dict.fromkeys(story.plan.names, 0.2), 0.95
 
 
-def test_a_learner_that_is_killed_is_away_until_it_has_a_model_again(story: Story) -> None:
+def test_a_learner_that_is_killed_is_away_until_it_has_a_model_again(story: LearningHistory) -> None:
     (leaver,) = story.plan.leavers
     assert story.tracks[leaver].away
     assert not story.finished
@@ -53,7 +53,7 @@ def test_a_learner_that_is_killed_is_away_until_it_has_a_model_again(story: Stor
     assert not story.ok, "they have not learned more than one does alone"
 
 
-def test_the_line_says_who_is_included_and_who_is_left_out(story: Story) -> None:
+def test_the_line_says_who_is_included_and_who_is_left_out(story: LearningHistory) -> None:
     (leaver,) = story.plan.leavers
     gone = leaver[-1]
     there = " ".join(name[-1] for name in story.plan.names if name != leaver)
@@ -63,16 +63,16 @@ def test_the_line_says_who_is_included_and_who_is_left_out(story: Story) -> None
     assert sentence(story) == (f"round 2 of 10: loss 0.500, accuracy 50%; included: {there}; left out: {gone} (killed)")
 
 
-def test_the_live_view_has_a_row_for_each_learner(story: Story) -> None:
+def test_the_live_view_has_a_row_for_each_learner(story: LearningHistory) -> None:
     out = io.StringIO()
     with Live(console=Console(file=out, force_terminal=True, width=80), auto_refresh=False) as live:
-        Picture(live).show(story)
+        LearningLiveView(live).show(story)
         live.refresh()
     assert [name for name in story.plan.names if name in out.getvalue()] == list(story.plan.names)
     assert "killed" in out.getvalue()
 
 
-def test_the_result_names_the_page_whatever_the_width(story: Story) -> None:
+def test_the_result_names_the_page_whatever_the_width(story: LearningHistory) -> None:
     finish(story)
     out = io.StringIO()
     path = Path("/" + "long/" * 30 + "report.html")
@@ -81,7 +81,7 @@ def test_the_result_names_the_page_whatever_the_width(story: Story) -> None:
     assert "90.0% of new images" in out.getvalue()
 
 
-def test_the_page_shows_when_they_left_and_came_back(story: Story) -> None:
+def test_the_page_shows_when_they_left_and_came_back(story: LearningHistory) -> None:
     finish(story)
     html = page(story)
     assert not re.findall(r"(?:src|@import|url)\b", html), "it loads nothing"

@@ -12,10 +12,10 @@ from agentbus import Context, DeadlineExceeded
 from agentbus.bidding._job_results import Deal, Winner
 from agentbus.conversations import Part
 from agentbus.demos.team._agents import REPORT, Subtask
-from agentbus.demos.team._approval_prompt import Person
+from agentbus.demos.team._approval_prompt import ApprovalPrompt
 from agentbus.demos.team._model_script import LUNCH, script
-from agentbus.demos.team._run_history import Story
-from agentbus.demos.team._screen import Picture, Transcript, show_result
+from agentbus.demos.team._run_history import TeamHistory
+from agentbus.demos.team._screen import TeamLiveView, Transcript, show_result
 
 NAMES = ("anna", "bert", "carla")
 
@@ -30,10 +30,10 @@ async def approve(ctx: Context, worker: str) -> str:
 
 
 @pytest.fixture
-async def story() -> Story:
+async def story() -> TeamHistory:
     """Anna breaks off, and carla answers in her place; bert is killed before he has said anything."""
     lines: list[str] = []
-    story = Story(NAMES, lines.append, approve)
+    story = TeamHistory(NAMES, lines.append, approve)
     ctx = cast("Context", None)  # only handed on
     way = story.watch(Subtask(skill="research", text="the way"), ctx)
     letter = story.watch(Subtask(skill="write", text="a letter"), ctx)
@@ -58,8 +58,8 @@ def drawn(width: int, *shown: Any) -> str:
 
 
 @pytest.mark.parametrize("width", [60, 100])
-async def test_the_answers_are_side_by_side(story: Story, width: int) -> None:
-    picture = drawn(width, Picture(story, Person(print)))
+async def test_the_answers_are_side_by_side(story: TeamHistory, width: int) -> None:
+    picture = drawn(width, TeamLiveView(story, ApprovalPrompt(print)))
     assert max(map(len, picture.splitlines())) <= width
     (heads,) = (line for line in picture.splitlines() if "RESEARCH" in line)
     assert "WRITE" in heads
@@ -67,7 +67,7 @@ async def test_the_answers_are_side_by_side(story: Story, width: int) -> None:
         assert text in picture
 
 
-async def test_the_summary_says_who_took_over(story: Story) -> None:
+async def test_the_summary_says_who_took_over(story: TeamHistory) -> None:
     out = io.StringIO()
     show_result(Console(file=out, width=100), story, 12.0)
     assert "research, halfway: carla took over" in out.getvalue()
@@ -87,14 +87,14 @@ def test_without_an_approval_there_are_sandwiches() -> None:
 def test_the_planners_words_are_shown_as_they_arrive():
     out = io.StringIO()
     transcript = Transcript(out)
-    story = Story(NAMES, transcript.tell, approve, transcript.say)
+    story = TeamHistory(NAMES, transcript.tell, approve, transcript.say)
     story.planner_says(Part(text="We"))
     assert out.getvalue() == "planner: We"
     story.planner_says(Part(text=" need\x1b[2J"))
-    picture = drawn(80, Picture(story, Person(print)))
+    picture = drawn(80, TeamLiveView(story, ApprovalPrompt(print)))
     assert "planner  We need" in picture
     assert "\x1b" not in picture + out.getvalue()
     story.hear("anna", {"word": "ended"})
     story.planner_says(Part(text=" a plan.\n"))
     assert out.getvalue().splitlines()[1:] == ["anna: killed", "planner: a plan."]
-    assert "The planner is writing the plan." in drawn(80, Picture(story, Person(print)))
+    assert "The planner is writing the plan." in drawn(80, TeamLiveView(story, ApprovalPrompt(print)))

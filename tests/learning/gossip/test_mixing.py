@@ -11,14 +11,14 @@ from hypothesis import strategies as st
 
 from agentbus.learning._weights import Vector
 from agentbus.learning.gossiping import Graph, complete, exponential, ring
-from agentbus.learning.gossiping._push_sum import Mean, Mixing, Share, mean
+from agentbus.learning.gossiping._push_sum import Mean, PushSumShare, PushSumState, mean
 from agentbus.learning.gossiping._topologies import Links, masses
 
 Models = dict[str, Vector]
 
 
 def together(
-    learners: Mapping[str, Mixing], to: Links, mass: Mapping[str, float], train: Callable[[str, Vector], Vector]
+    learners: Mapping[str, PushSumState], to: Links, mass: Mapping[str, float], train: Callable[[str, Vector], Vector]
 ) -> None:
     """One round in which all are alive and in time."""
     own = {name: each.divide(train(name, each.model), len(to[name]), mass[name]) for name, each in learners.items()}
@@ -37,7 +37,7 @@ def some(count: int, seed: int) -> Models:
 @given(st.sampled_from([ring(), exponential(), complete()]), st.integers(1, 12), st.integers(0, 99))
 def test_push_sum_is_d_psgd_on_regular_graphs(graph: Graph, count: int, seed: int) -> None:
     goals = some(count, seed)
-    learners = {name: Mixing(np.zeros(3)) for name in goals}
+    learners = {name: PushSumState(np.zeros(3)) for name in goals}
     plain = {name: np.zeros(3) for name in goals}
     to = graph(sorted(goals))
     for _ in range(5):
@@ -51,7 +51,7 @@ def test_push_sum_is_d_psgd_on_regular_graphs(graph: Graph, count: int, seed: in
 def test_push_sum_counts_all_learners_the_same_over_one_way_links() -> None:
     to = {"n0": ["n1", "n2"], "n1": ["n2"], "n2": ["n3"], "n3": ["n0"]}
     goals = some(4, 3)
-    learners = {name: Mixing(np.zeros(3)) for name in goals}
+    learners = {name: PushSumState(np.zeros(3)) for name in goals}
     mass = masses(to)
     for rate in (0.1, 0.01, 0.002):
         for _ in range(int(3 / rate)):
@@ -60,12 +60,12 @@ def test_push_sum_counts_all_learners_the_same_over_one_way_links() -> None:
         np.testing.assert_allclose(each.model, np.mean(list(goals.values()), axis=0), atol=0.02)
 
 
-def share(number: int, value: float = 0.0, mass: float = 0.5) -> Share:
-    return Share(number, mass, np.full(2, value))
+def share(number: int, value: float = 0.0, mass: float = 0.5) -> PushSumShare:
+    return PushSumShare(number, mass, np.full(2, value))
 
 
 def test_a_share_counts_once() -> None:
-    mixing = Mixing(np.zeros(2))
+    mixing = PushSumState(np.zeros(2))
     assert mixing.take("b", share(1))
     assert not mixing.take("b", share(1))
     assert mixing.take("b", share(2))  # for the next round
@@ -91,7 +91,7 @@ def test_a_share_that_is_not_finite_is_left_out() -> None:
 
 
 def test_shares_that_a_joined_model_has_do_not_count_again() -> None:
-    mixing = Mixing(np.zeros(2))
+    mixing = PushSumState(np.zeros(2))
     assert mixing.take("b", share(2))
     mixing.join(7, np.ones(2))
     assert mixing.collect() == {}

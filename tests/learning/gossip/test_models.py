@@ -9,7 +9,7 @@ from agentbus.learning._layout import NamedWeights
 from agentbus.learning._weights import forms
 from agentbus.learning.gossiping import _frozen_arrays
 from agentbus.learning.gossiping._codec import ModelShare, run_id
-from agentbus.learning.gossiping._round_loop import Outbox
+from agentbus.learning.gossiping._round_loop import ShareSender
 from agentbus.testing import Simulation
 
 from .fleet import Drawn, gossip, host, place, start
@@ -45,13 +45,13 @@ def warned(sim, text):
 @pytest.fixture
 def sizes(monkeypatch):
     """The bytes of each model that is sent."""
-    found, send = [], Outbox.send
+    found, send = [], ShareSender.send
 
     def spy(self, message, to, ctx):
         found.append(len(message.model))
         send(self, message, to, ctx)
 
-    monkeypatch.setattr(Outbox, "send", spy)
+    monkeypatch.setattr(ShareSender, "send", spy)
     return found
 
 

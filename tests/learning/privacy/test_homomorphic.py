@@ -10,7 +10,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning._weights import Vector
-from agentbus.learning.privacy import Client, Server, client
+from agentbus.learning.privacy import SchemeClient, SchemeServer, client
 from agentbus.learning.privacy.homomorphic import homomorphic
 from agentbus.learning.privacy.homomorphic._ciphers import Cipher, Sum, new_key
 from agentbus.learning.privacy.homomorphic._protocol import DECRYPT, ENCRYPT, FIT, KEY, MAKE
@@ -25,10 +25,12 @@ def changes(scale: float = 1.0) -> dict[str, Vector]:
     return {name: rng.normal(0, scale, SIZE).astype(np.float32) for name in NAMES}
 
 
-def play(given: Mapping[str, Vector], spoil: Callable[[str, bytes, bytes], bytes | None] = lambda *it: it[2]) -> Server:
+def play(
+    given: Mapping[str, Vector], spoil: Callable[[str, bytes, bytes], bytes | None] = lambda *it: it[2]
+) -> SchemeServer:
     """Plays a round. `spoil` gets a learner's name, the step and the answer, and returns what arrives, if anything."""
     server = homomorphic().server(list(given), SIZE)
-    learners: dict[str, Client] = {name: client("homomorphic", name) for name in given}
+    learners: dict[str, SchemeClient] = {name: client("homomorphic", name) for name in given}
     while (messages := server.ask()) is not None:
         answers: dict[str, bytes] = {}
         for name, message in messages.items():
@@ -40,7 +42,7 @@ def play(given: Mapping[str, Vector], spoil: Callable[[str, bytes, bytes], bytes
     return server
 
 
-def expect(server: Server, given: Mapping[str, Vector], counted: tuple[str, ...]) -> None:
+def expect(server: SchemeServer, given: Mapping[str, Vector], counted: tuple[str, ...]) -> None:
     total, samples = server.total()
     assert tuple(server.counted) == counted
     assert set(server.left_out) == set(given) - set(counted)

@@ -12,7 +12,7 @@ import pytest
 
 from agentbus.errors import ConfigurationError
 from agentbus.learning._weights import Vector
-from agentbus.learning.privacy import Client, client
+from agentbus.learning.privacy import SchemeClient, client
 from agentbus.learning.privacy.masks import _messages as messages
 from agentbus.learning.privacy.masks import _secret_sharing as secret
 from agentbus.learning.privacy.masks import masks
@@ -35,7 +35,7 @@ def changes(size: int = SIZE, scale: float = 0.01) -> dict[str, Vector]:
 
 def play(given: Mapping[str, Vector], spoil: Spoil = lambda *it: it[2], threshold: int = 7) -> MaskedRound:
     server = masks(threshold).server(list(given), len(next(iter(given.values()))))
-    learners: dict[str, Client] = {name: client("masks", name) for name in given}
+    learners: dict[str, SchemeClient] = {name: client("masks", name) for name in given}
     while (asked := server.ask()) is not None:
         answers: dict[str, bytes] = {}
         for name, message in asked.items():
