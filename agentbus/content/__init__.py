@@ -6,26 +6,10 @@ blocks on the disk, `transfer` moves them between nodes. `files`, `folders` and 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from ..wire.v1.content_pb2 import Blob
-    from ._folder_listing import Entry
-    from ._reader import Reader
-    from ._service import Content
-    from .store import Verification
-else:
-    from .._lazy import lazy_exports
-
-    __getattr__ = lazy_exports(
-        __name__,
-        {
-            "agentbus.wire.v1.content_pb2": ("Blob",),
-            "agentbus.content._folder_listing": ("Entry",),
-            "agentbus.content._reader": ("Reader",),
-            "agentbus.content._service": ("Content",),
-            "agentbus.content.store": ("Verification",),
-        },
-    )
+from ..wire.v1.content_pb2 import Blob
+from ._folder_listing import Entry
+from ._reader import Reader
+from ._service import Content
+from .store import Verification
 
 __all__ = ["Blob", "Content", "Entry", "Reader", "Verification"]

@@ -46,7 +46,8 @@ def _forget_stores() -> None:
     _stores.clear()
 
 
-os.register_at_fork(after_in_child=_forget_stores)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_stores)
 
 
 def open_store(folder: Path) -> BlockStore:

@@ -14,6 +14,7 @@ from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import LargeMessage
 from ..transports._interface import Restricted
+from ._file_dag import FileBuilder
 
 HEAD = 1024
 """Bytes that headers take beside a piece, at most."""
@@ -128,8 +129,6 @@ class DurablePayloadStore:
 
 def _address(payload: bytes) -> bytes:
     """The address of a file with these bytes."""
-    from ._file_dag import FileBuilder
-
     builder = FileBuilder(lambda _cid, _data: None)
     builder.add(payload)
     return builder.finish().cid.to_bytes()

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Self
 
+from .._file_operations import is_file_at, lock, unlock
 from ._cid import Cid
 
 Progress = Callable[[int, int], None]
@@ -41,13 +42,11 @@ class HeldLock:
         return self
 
     def __exit__(self, *_: object) -> None:
-        import fcntl
-
         with suppress(OSError):
             if self._file is not None:
                 self._file.unlink()
         with suppress(OSError):
-            fcntl.flock(self.descriptor, fcntl.LOCK_UN)  # closing is not enough if a forked child has the descriptor
+            unlock(self.descriptor)
         os.close(self.descriptor)
 
 
@@ -75,13 +74,9 @@ def try_lock_folder(path: Path) -> HeldLock | None:
 
 def _locked(descriptor: int, path: Path) -> bool:
     """Takes the lock, or closes the descriptor."""
-    import fcntl
-
     locked = False
     try:
-        with suppress(BlockingIOError, FileNotFoundError):
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            locked = os.path.samestat(os.fstat(descriptor), path.stat())  # the last holder may have deleted the file
+        locked = lock(descriptor) and is_file_at(descriptor, path)
     finally:
         if not locked:
             os.close(descriptor)
@@ -91,8 +86,8 @@ def _locked(descriptor: int, path: Path) -> bool:
 @asynccontextmanager
 async def download_turn(store: Path, root: Cid, progress: Progress | None) -> AsyncGenerator[Progress | None]:
     """Waits while another user of the store downloads `root`. Yields the progress callback for the own download."""
-    lock = await _wait(store / FOLDER / str(root), progress)
-    if lock is None:
+    held = await _wait(store / FOLDER / str(root), progress)
+    if held is None:
         yield progress
         return
     loop = asyncio.get_running_loop()
@@ -103,11 +98,11 @@ async def download_turn(store: Path, root: Cid, progress: Progress | None) -> As
         if due_s is not None and loop.time() >= due_s:
             due_s = loop.time() + REPORT_S
             with suppress(OSError, struct.error):
-                os.pwrite(lock.descriptor, RECORD.pack(done, total), 0)
+                os.pwrite(held.descriptor, RECORD.pack(done, total), 0)
         if progress is not None:
             progress(done, total)
 
-    with lock:
+    with held:
         try:
             yield report
         finally:
@@ -121,8 +116,8 @@ async def _wait(path: Path, progress: Progress | None) -> HeldLock | None:
     with suppress(OSError):
         path.parent.mkdir(mode=0o700, exist_ok=True)
         while loop.time() - changed_s < STALLED_S:
-            if lock := try_lock_file(path):
-                return lock
+            if held := try_lock_file(path):
+                return held
             if (record := _read(path)) != seen and len(record) == RECORD.size:
                 seen, changed_s = record, loop.time()
                 if progress is not None:

@@ -10,18 +10,18 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, NotConnected
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._port import Port
 from ..messaging._serialization import LargeMessage
+from ._add import Addition, add
+from ._backend import ContentBackend
+from ._cid import Cid
 from ._durable_payloads import DurablePayloadStore
-
-if TYPE_CHECKING:
-    from ._backend import ContentBackend
-    from ._cid import Cid
-    from .store import BlockStore
+from ._file_dag import FileWalk
+from .store import BlockStore, Tree
+from .transfer._codec import ProviderRecord
 
 KEPT_S = 3600.0
 """Seconds for which a message's content is kept."""
@@ -68,9 +68,6 @@ class LargeMessageStore:
     def _add(
         self, station: ContentBackend, kind: str, payload: bytes, readers: tuple[str, ...]
     ) -> tuple[BlockStore, Cid]:
-        from ._add import Addition, add
-        from .store import Tree
-
         store, now_us = station.store(), time.time_ns() // 1000
         terms = Tree(
             realm=self._bus.subjects.realm,
@@ -156,9 +153,6 @@ class LargeMessageStore:
                 shared.task.cancel()
 
     async def _fetch(self, told: LargeMessage, readers: tuple[str, ...]) -> bytes:
-        from ._cid import Cid
-        from .transfer._codec import ProviderRecord
-
         root, _ = Cid.read(told.root)
         station = self._station()
         store = await asyncio.to_thread(station.store)
@@ -191,9 +185,6 @@ class LargeMessageStore:
 
     def _read(self, store: BlockStore, root: Cid, size: int, readers: tuple[str, ...]) -> bytes | None:
         """The bytes if the store has all of them; else begins the tree that they will belong to."""
-        from ._file_dag import FileWalk
-        from .store import Tree
-
         realm = self._bus.subjects.realm
         trees = list(store.trees(root=root, realm=realm))
         if not any(tree.complete for tree in trees):

@@ -5,17 +5,15 @@ from __future__ import annotations
 import os
 from asyncio import TimerHandle
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ..errors import Closed
 from ..messaging._bus import Bus
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
-
-if TYPE_CHECKING:
-    from ._backend import ContentBackend
-    from ._group_encryption import Hosted
-    from ._service import Content
+from ._backend import ContentBackend
+from ._group_encryption import Hosted
+from ._service import Content
+from ._settings import REPLICATED, content_folder
 
 QUERY = "agentbus.wire.v1.ContentQuery"
 """The type of the question who has some content."""
@@ -58,8 +56,6 @@ class LazyContentService:
 
     def content(self, port: Port) -> Content:
         """The content as the owner of a port sees it."""
-        from ._service import Content
-
         return Content(self.station(), port)
 
     def station(self) -> ContentBackend:
@@ -67,8 +63,6 @@ class LazyContentService:
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
-            from ._backend import ContentBackend
-
             self._station = ContentBackend(self._bus, self._port, self._folder, self._hosted)
             for questions in self._questions:
                 questions.unsubscribe()  # it listens itself
@@ -76,14 +70,10 @@ class LazyContentService:
 
     def look_after_copies(self) -> None:
         """Opens the store if there is content in it of which there are to be several copies."""
-        from ._settings import REPLICATED, content_folder
-
         if ((self._folder or content_folder()) / REPLICATED).exists():
             self.station()
 
     def _asked(self, inbound: Inbound) -> None:
-        from ._settings import content_folder
-
         if (self._folder or content_folder()).exists():
             self.station().exchange.asked(inbound)
 

@@ -25,6 +25,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Self
 
+from .._file_operations import sync_path
 from ._cid import Buffer
 from ._file_lock import POLL_S, HeldLock, try_lock_file, try_lock_folder
 
@@ -277,16 +278,12 @@ def _sync_all(paths: Sequence[Path]) -> None:
 def _sync(paths: Sequence[Path]) -> None:
     for path in paths:
         try:
-            descriptor = os.open(path, os.O_RDONLY)
+            sync_path(path)
         except PermissionError:  # a folder can be writable but not readable
             continue
-        try:
-            os.fsync(descriptor)
         except OSError as error:
             if error.errno not in {errno.EINVAL, errno.ENOTSUP}:  # some network file systems cannot sync a folder
                 raise
-        finally:
-            os.close(descriptor)
 
 
 class _SigtermHandler:

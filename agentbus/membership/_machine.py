@@ -33,6 +33,7 @@ from itertools import count
 from math import inf
 
 from .. import _late as late
+from .._backoff import backoff_s
 from ._config import MembershipConfig
 from ._member_states import MemberStates
 from ._model import AgentEntry, Broadcast, Describe, Effect, Event, Link, Packet, PacketKind, Send, Word
@@ -293,7 +294,7 @@ class Swim:
             Broadcast(Packet(PacketKind.JOIN, self.name, self.epoch, int(untold), "", (self.beliefs.own,)))
         )
         if untold:
-            again_s = config.join_s * 2**self._untold * (0.75 + 0.5 * random())
+            again_s = backoff_s(self._untold, config.join_s, random=random, jitter=(0.75, 1.25))
             self._untold = min(self._untold + 1, 16)
             self._at(now + (min(again_s, config.rejoin_s) if config.rejoin_s else again_s), "join, if untold")
         else:

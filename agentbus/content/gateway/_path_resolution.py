@@ -5,9 +5,11 @@ All of this blocks: the server calls it in a thread.
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing
-from typing import TYPE_CHECKING, NamedTuple
+from sqlite3 import Connection
+from typing import NamedTuple
 
 from ...errors import ContentInvalid
 from .._access import holding
@@ -16,9 +18,6 @@ from .._dag import DagNode, NodeKind, read_node
 from .._folder_dag import FolderWalk
 from ..store import BlockStore
 from ._request import GatewayRefusal, GatewayRequest, Scope
-
-if TYPE_CHECKING:
-    from sqlite3 import Connection
 
 MOST_LEFT = 1 << 18
 """Blocks that may wait to be sent. Agentbus's own folders and files have some thousands for each level."""
@@ -195,8 +194,6 @@ class _VisitedBlocks:
 
 
 def _temporary() -> Connection:
-    import sqlite3
-
     made = sqlite3.connect("", check_same_thread=False)  # a file without a name, which goes when this is closed
     made.execute("PRAGMA journal_mode = OFF")
     made.execute("CREATE TABLE noted (block BLOB PRIMARY KEY) WITHOUT ROWID")

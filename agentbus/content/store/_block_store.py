@@ -24,7 +24,7 @@ from ._segments import BlockLocation, Descriptor, Segments, failing
 from ._space import DiskReserve
 from ._trees import RECOVERED, Tree
 from ._verification import Verification, state_warnings, verify
-from ._writer import StoreWriter
+from ._writer import StoreParts, StoreWriter
 
 SMALLEST, LARGEST = 1 << 20, 256 << 20
 """Bytes of a segment, which otherwise has a sixteenth of the limit."""
@@ -83,8 +83,8 @@ class BlockStore:
             # SQLite needs room even to open the index. No reserve is made before the format has been checked.
             self._index = index() if self.read_only else DiskReserve(folder / "reserve", read_only=True).lend(index)
             opened.callback(self._index.close)
-            parts = self._index, self._segments, self._leases
-            self._writer = StoreWriter(folder, *parts, size=self._segment_size, limit=limit, now_us=self._now_us)
+            parts = StoreParts(folder, self._index, self._segments, self._leases, self._segment_size, self._now_us)
+            self._writer = StoreWriter(parts, limit=limit)
             self._reads = AccessTimes(self._index, self._now_us)
             self._reserve = DiskReserve(folder / "reserve", read_only=self.read_only)
             if not self.read_only:
@@ -92,9 +92,7 @@ class BlockStore:
                 self._leases.prune(lambda: trees.unfinished(self._index))
             opened.pop_all()
         self.id = self._index.store_id
-        self._evictor = Evictor(
-            folder, *parts, self._writer, self._reads, self._reserve, size=self._segment_size, now_us=self._now_us
-        )
+        self._evictor = Evictor(parts, self._writer, self._reads, self._reserve)
 
     def _check_writable(self) -> None:
         if self._index.inherited:

@@ -104,7 +104,7 @@ class IndexConnections:
             self._disconnect()
 
     def _connect(self) -> Connection:
-        import sqlite3
+        import sqlite3  # Some builds of Python lack this module, and must still run nodes without content.
 
         options = self._read_only_options() if self._read_only else "mode=rwc"
         uri = f"{self._path.absolute().as_uri()}?{options}"
@@ -189,4 +189,5 @@ def _after_fork_in_child() -> None:
     _registry.release()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)

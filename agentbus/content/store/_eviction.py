@@ -5,16 +5,14 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Cid
 from ._garbage_collection import Collection, reclaim, sweep
 from ._index import Index
-from ._leases import StoreLeases
-from ._segments import Segments, failing
+from ._segments import failing
 from ._space import DiskMonitor, DiskReserve, evictable_bytes
-from ._writer import StoreWriter
+from ._writer import StoreParts, StoreWriter
 
 NOTED = 256
 """Blocks after which the index is told which of them are roots."""
@@ -61,29 +59,12 @@ class Evictor:
         size: bytes of a segment.
     """
 
-    def __init__(
-        self,
-        folder: Path,
-        index: Index,
-        segments: Segments,
-        leases: StoreLeases,
-        writer: StoreWriter,
-        reads: AccessTimes,
-        reserve: DiskReserve,
-        *,
-        size: int,
-        now_us: Callable[[], int],
-    ) -> None:
-        self._folder = folder
-        self._index = index
-        self._segments = segments
-        self._leases = leases
+    def __init__(self, parts: StoreParts, writer: StoreWriter, reads: AccessTimes, reserve: DiskReserve) -> None:
+        self._parts = parts
         self._writer = writer
         self._reads = reads
         self._reserve = reserve
-        self._size = size
-        self._now_us = now_us
-        self._disk = DiskMonitor(folder)
+        self._disk = DiskMonitor(parts.folder)
 
     def can_take(self, size: int) -> bool:
         """Whether `size` more bytes fit, if need be after evicting all that may be evicted. Evicts nothing."""
@@ -92,8 +73,10 @@ class Evictor:
         if lacking <= 0:
             return True
         self._writer.commit()
-        leased, now_us = self._leases.current(), self._now_us()
-        return any(evictable_bytes(self._index, leased, now_us, exact=exact) >= lacking for exact in (False, True))
+        leased, now_us = self._parts.leases.current(), self._parts.now_us()
+        return any(
+            evictable_bytes(self._parts.index, leased, now_us, exact=exact) >= lacking for exact in (False, True)
+        )
 
     def collect(self, most: int | None, progress: Callable[[int], None] | None = None) -> int:
         """See `Collection.run`. Returns by how many bytes the store is smaller."""
@@ -103,9 +86,9 @@ class Evictor:
         """Give the space of dropped trees back to the disk. On a full disk, that is left to a later collection."""
 
         def release() -> None:
-            with failing(self._folder):
-                sweep(self._index)
-                reclaim(self._index, self._segments, self._size, None)
+            with failing(self._parts.folder):
+                sweep(self._parts.index)
+                reclaim(self._parts.index, self._parts.segments, self._parts.segment_size, None)
 
         with suppress(ContentStoreFull):
             self._reserve.lend(release)
@@ -127,27 +110,32 @@ class Evictor:
     def after_failed_write(self, error: ContentStoreFull) -> bool:
         """Evict after another program has filled the disk, or a quota was used up. Returns whether to try again."""
         too_large = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EFBIG
-        return not too_large and self._evict(self._size, messages=True) > 0
+        return not too_large and self._evict(self._parts.segment_size, messages=True) > 0
 
     def _evict(self, size: int, *, messages: bool) -> int:
         """Free `size` bytes if possible. Returns the bytes of data that were freed."""
 
         def evict() -> int:
             self._writer.commit()
-            before = sum(self._index.lengths().values())
-            self._collect(self._index.occupied() - size, None, messages=messages)
-            return before - sum(self._index.lengths().values())
+            before = sum(self._parts.index.lengths().values())
+            self._collect(self._parts.index.occupied() - size, None, messages=messages)
+            return before - sum(self._parts.index.lengths().values())
 
         return self._reserve.lend(evict)
 
     def _collect(self, most: int | None, progress: Callable[[int], None] | None, *, messages: bool = True) -> int:
         self._writer.commit()
         self._reads.tell()
-        before = self._index.occupied()
+        before = self._parts.index.occupied()
         collection = Collection(
-            self._index, self._segments, self._leases, size=self._size, now_us=self._now_us(), progress=progress
+            self._parts.index,
+            self._parts.segments,
+            self._parts.leases,
+            size=self._parts.segment_size,
+            now_us=self._parts.now_us(),
+            progress=progress,
         )
-        with failing(self._folder):
+        with failing(self._parts.folder):
             collection.run(most, messages=messages)
         self._writer.measure()
-        return before - self._index.occupied()
+        return before - self._parts.index.occupied()

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
+import subprocess
 import sys
+import uuid
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
@@ -38,8 +41,6 @@ def location(folder: Path) -> tuple[str, str]:
     if sys.platform == "linux":
         adapters = sorted(_text(device.with_name("address")) for device in Path("/sys/class/net").glob("*/device"))
     else:
-        import uuid
-
         adapters = [str(uuid.getnode())]
     names = _text(Path("/etc/machine-id")), _text(Path("/sys/class/dmi/id/product_uuid")), os.uname().nodename
     lasting = _digest(adapters or boot, names, status.st_ino)
@@ -65,9 +66,6 @@ def _mounts() -> list[tuple[str, str]]:
     if sys.platform == "linux":
         lines = (line.partition(" - ") for line in _text(MOUNTS).splitlines())
         return [(mount.split(" ")[4].replace("\\040", " "), about.partition(" ")[0]) for mount, _, about in lines]
-    import re
-    import subprocess
-
     try:
         listing = subprocess.run(["/sbin/mount"], capture_output=True, text=True, timeout=5, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):

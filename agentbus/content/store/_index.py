@@ -185,7 +185,7 @@ class Index:
     @contextmanager
     def failing(self) -> Generator[None]:
         """Turns errors of SQLite into `ContentStoreFull` and `ContentFailed`."""
-        import sqlite3
+        import sqlite3  # Some builds of Python lack this module, and must still run nodes without content.
 
         try:
             yield

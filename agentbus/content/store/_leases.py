@@ -20,6 +20,7 @@ from threading import Event, Lock, Thread
 from typing import NamedTuple
 from weakref import WeakSet
 
+from ..._file_operations import lock, unlock
 from ...errors import ContentFailed
 from .._cid import Cid
 from . import _host
@@ -74,14 +75,12 @@ class StoreLeases:
             Thread(target=self._beat, name="agentbus: content store heartbeat", daemon=True).start()
 
     def _register(self, store: Path) -> None:
-        import fcntl
-
         self._folder.mkdir(mode=0o700, exist_ok=True)
         _host.give_to_owner(self._folder, store / "segments")
         with self._gate(exclusive=False):  # or the file could be pruned before it is locked
             descriptor = Descriptor(os.open(self._path(OWNER), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644))
             _host.give_to_owner(self._path(OWNER), store / "segments")
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            lock(descriptor, wait=True)
         self._descriptor = descriptor
         _open.add(self)
 
@@ -195,33 +194,28 @@ class StoreLeases:
         return [(key, owner) for key, _, owner in names if key.startswith((OWNER, TREE, READ))]
 
     def _is_alive(self, owner: str) -> bool:
-        import fcntl
-
         if owner == self._owner:
             return True
         try:
             descriptor = Descriptor(os.open(self._path(OWNER, owner), os.O_RDONLY | os.O_CLOEXEC))
-            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            return not lock(descriptor, shared=True)
         except OSError as error:
             return not isinstance(error, FileNotFoundError)
-        return False
 
     @contextmanager
     def _gate(self, *, exclusive: bool) -> Generator[None]:
         """Orders new leases and the choices of a collection. Without it, a reader could find content that is about to
         be dropped."""
-        import fcntl
-
         descriptor = None
         with suppress(OSError):
             descriptor = Descriptor(os.open(self._folder, os.O_RDONLY | os.O_CLOEXEC))
-            fcntl.flock(descriptor, fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH)
+            lock(descriptor, shared=not exclusive, wait=True)
         try:
             yield
         finally:
             if descriptor is not None:
                 with suppress(OSError):
-                    fcntl.flock(descriptor, fcntl.LOCK_UN)
+                    unlock(descriptor)
 
     def _path(self, key: str, owner: str = "") -> Path:
         return self._folder / f"{key}.{owner or self._owner}"
@@ -236,4 +230,5 @@ def _after_fork_in_child() -> None:
     _open.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)

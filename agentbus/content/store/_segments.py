@@ -17,6 +17,7 @@ from pathlib import Path
 from threading import Lock
 from typing import NamedTuple
 
+from ..._file_operations import is_file_at, lock, unlock
 from ...errors import ContentFailed, ContentStoreFull
 from .._cid import Buffer
 from ._host import free_space, give_to_owner
@@ -157,10 +158,8 @@ class Segment:
 
     def release(self) -> None:
         """Lets others write it, also where a forked child still has it open."""
-        import fcntl
-
         with suppress(OSError):
-            fcntl.flock(self._descriptor, fcntl.LOCK_UN)
+            unlock(self._descriptor)
 
 
 class Segments:
@@ -196,15 +195,12 @@ class Segments:
 
     def lock(self, number: int) -> Segment | None:
         """Takes one for writing, if nobody has it and it still exists. Where it ends, the index says: call `resume`."""
-        import fcntl
-
         path = self._path(number)
         try:
             descriptor = Descriptor(os.open(path, os.O_RDWR | os.O_CLOEXEC))
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if not os.path.samestat(os.fstat(descriptor), path.stat()):
-                return None
-        except (FileNotFoundError, BlockingIOError):
+        except FileNotFoundError:
+            return None
+        if not (lock(descriptor) and is_file_at(descriptor, path)):
             return None
         return Segment(number, descriptor, self._open_manifest(number))
 
@@ -219,19 +215,14 @@ class Segments:
     @contextmanager
     def idle(self, number: int) -> Generator[bool]:
         """Whether a segment exists and has no writer. If so, it gets none until the block ends."""
-        import fcntl
-
         descriptor = self.open(number)
-        try:
-            if descriptor is not None:
-                fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if descriptor is not None and not lock(descriptor, shared=True):
             descriptor = None
         try:
             yield descriptor is not None
         finally:
             if descriptor is not None:
-                fcntl.flock(descriptor, fcntl.LOCK_UN)
+                unlock(descriptor)
 
     def pending(self, number: int) -> int | None:
         """Where a writer has noted that its uncommitted bytes start."""
@@ -295,14 +286,12 @@ def open_or_create(path: Path, segments: Path) -> Descriptor:
 @contextmanager
 def alone(path: Path) -> Generator[None]:
     """Waits until no other process holds the lock of a file, and holds it. Raises `OSError`."""
-    import fcntl
-
     descriptor = open_or_create(path, path.with_name("segments"))
-    fcntl.flock(descriptor, fcntl.LOCK_EX)
+    lock(descriptor, wait=True)
     try:
         yield
     finally:
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        unlock(descriptor)
 
 
 def sync_folder(folder: Path) -> None:
@@ -312,7 +301,7 @@ def sync_folder(folder: Path) -> None:
 
 def sync(descriptor: int) -> None:
     """Waits until a file or folder is on the disk, and on macOS out of the disk's cache, too."""
-    import fcntl
+    import fcntl  # Windows does not have this module.
 
     if full := getattr(fcntl, "F_FULLFSYNC", None):
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from threading import Lock
 
@@ -25,6 +25,23 @@ MARGIN = 32
 """A process that has written this part of the limit looks again how much room others have left."""
 
 
+@dataclass(frozen=True, slots=True)
+class StoreParts:
+    """The parts of an open store that its writer and its evictor share.
+
+    Attributes:
+        segment_size: The size of a segment in bytes.
+        now_us: Returns the time in microseconds since 1970.
+    """
+
+    folder: Path
+    index: Index
+    segments: Segments
+    leases: StoreLeases
+    segment_size: int
+    now_us: Callable[[], int]
+
+
 class StoreWriter:
     """What `BlockStore` does to add blocks; see there.
 
@@ -33,24 +50,9 @@ class StoreWriter:
         limit: bytes that the store may have on the disk.
     """
 
-    def __init__(
-        self,
-        folder: Path,
-        index: Index,
-        segments: Segments,
-        leases: StoreLeases,
-        *,
-        size: int,
-        limit: int,
-        now_us: Callable[[], int],
-    ) -> None:
-        self._folder = folder
-        self._index = index
-        self._segments = segments
-        self._leases = leases
-        self._size = size
+    def __init__(self, parts: StoreParts, *, limit: int) -> None:
+        self._parts = parts
         self._limit = limit
-        self._now_us = now_us
         self._committing = Lock()  # taken before the other one
         self._lock = Lock()  # of what follows
         self._batches = [WriteBatch()]  # the last one is written, those before it are being committed
@@ -70,40 +72,42 @@ class StoreWriter:
             self._measure()
 
     def _measure(self) -> None:
-        self._room = self._limit - self._index.occupied() - sum(batch.size for batch in self._batches)
+        self._room = self._limit - self._parts.index.occupied() - sum(batch.size for batch in self._batches)
         self._unmeasured = 0
 
     def begin(self, tree: Tree) -> int:
         """Begins a tree, or takes one up again."""
-        if tree.root is not None and (found := trees.begun(self._index, tree)):
+        if tree.root is not None and (found := trees.begun(self._parts.index, tree)):
             self._failed.discard(found)
-            self._leases.write(found)
+            self._parts.leases.write(found)
             return found
-        now_us = self._now_us()
+        now_us = self._parts.now_us()
         with self._lock:
             if not self._ids:
-                first = self._index.reserve(IDS)
+                first = self._parts.index.reserve(IDS)
                 self._ids = range(first, first + IDS)
             number, self._ids = self._ids[0], self._ids[1:]
             batch = self._batches[-1]
             batch.begun[number] = replace(tree, id=number, added_us=tree.added_us or now_us, complete=False)
         if tree.root is not None:  # most additions end before a commit shows them, and need no lease
-            self._leases.write(number)
+            self._parts.leases.write(number)
         if batch.full:
             self.commit()
         return number
 
     def add(self, tree: int, digest: bytes, data: Buffer | None) -> bool:
         """Adds a block to a tree. Returns False if it has to be written, and there is no room, or no data."""
-        place = self._index.find(digest)
-        opened = self._batches[-1].opened.get(place.segment) or self._segments.open(place.segment) if place else None
+        place = self._parts.index.find(digest)
+        opened = (
+            self._batches[-1].opened.get(place.segment) or self._parts.segments.open(place.segment) if place else None
+        )
         damaged = place is not None and data is not None and not _has_bytes(opened, place, data)
         with self._lock:
             batch = self._batches[-1]
             if digest not in batch.blocks and (damaged or digest not in batch.found):
                 for earlier in self._batches[:-1]:
                     if not damaged and (found := earlier.blocks.get(digest)):
-                        place, opened = found, self._segments.open(found.segment)
+                        place, opened = found, self._parts.segments.open(found.segment)
                 if place is not None and opened is not None and not damaged:
                     batch.found[digest] = place
                     batch.opened.setdefault(place.segment, opened)
@@ -124,9 +128,11 @@ class StoreWriter:
         if length > self._room:
             return False
         try:
-            batch.blocks[digest] = put(batch, self._index, self._segments, self._size, digest, data)
+            batch.blocks[digest] = put(
+                batch, self._parts.index, self._parts.segments, self._parts.segment_size, digest, data
+            )
         except OSError as error:
-            raise failure(self._folder, error) from error
+            raise failure(self._parts.folder, error) from error
         self._room -= length
         batch.size += length
         return True
@@ -136,7 +142,7 @@ class StoreWriter:
         for batch in tuple(self._batches):
             if place := batch.blocks.get(digest):
                 return place
-        return self._index.find(digest)
+        return self._parts.index.find(digest)
 
     def sync(self) -> None:
         """Puts the blocks of the last batch on the disk, and tells nobody of them."""
@@ -162,35 +168,35 @@ class StoreWriter:
                     self._settle(batch)
                     merged |= batch.merged
         if merged:
-            sweep(self._index)
+            sweep(self._parts.index)
         if mine.error:
             raise mine.error
 
     def _settle(self, batch: WriteBatch) -> None:
         def write(digest: bytes, data: bytes) -> BlockLocation:
-            return put(batch, self._index, self._segments, self._size, digest, data)
+            return put(batch, self._parts.index, self._parts.segments, self._parts.segment_size, digest, data)
 
         for tree in batch.begun.values():
             if tree.root is None and tree.id not in batch.finished and tree.id not in batch.dropped:
-                self._leases.write(tree.id)
+                self._parts.leases.write(tree.id)
         try:
             for segment in batch.segments:
                 segment.sync()
         except OSError as error:  # what a failed sync leaves behind is unknown, and another one would not tell
-            batch.error = failure(self._folder, error)
+            batch.error = failure(self._parts.folder, error)
             batch.failed = {tree for tree, _ in batch.members} | batch.begun.keys() | batch.finished.keys()
         else:
             try:
-                record(batch, self._index, write, self._now_us())
+                record(batch, self._parts.index, write, self._parts.now_us())
             except OSError as error:
-                raise failure(self._folder, error) from error
+                raise failure(self._parts.folder, error) from error
         with self._lock:
             self._batches.remove(batch)
             self._failed |= batch.failed
             batch.done = True
         batch.release()
         for number in batch.finished:
-            self._leases.end(number)
+            self._parts.leases.end(number)
         self.measure()
 
     def finish(self, tree: int, root: Cid, size: int, origin: bytes, *, wait: bool) -> None:
@@ -212,16 +218,16 @@ class StoreWriter:
             if idle := last.idle:
                 self._batches[-1] = WriteBatch()
         if idle:
-            discard(last, self._index, self._segments)
+            discard(last, self._parts.index, self._parts.segments)
         with self._committing:  # one that had begun may still add it
             self._failed.discard(tree)
-            if not self._index.value("SELECT 1 FROM trees WHERE id = ?", tree):
-                self._leases.end(tree)
+            if not self._parts.index.value("SELECT 1 FROM trees WHERE id = ?", tree):
+                self._parts.leases.end(tree)
                 return
-            with self._index.changing() as db:
+            with self._parts.index.changing() as db:
                 db.execute("UPDATE trees SET state = ? WHERE id = ?", (trees.DROPPED, tree))
-            self._leases.end(tree)
-        sweep(self._index)
+            self._parts.leases.end(tree)
+        sweep(self._parts.index)
         self.measure()
 
 
