@@ -1,7 +1,7 @@
-"""Content of any size, addressed by its bytes: IPFS addresses, one store for each user, transfer between nodes.
+"""Content-addressed storage for data of any size, with IPFS addresses and transfer between nodes.
 
-`service` is what users see: ``ctx.content`` and ``node.content``. `station` is a node's side of it. `store` keeps
-blocks on the disk, `transfer` moves them between nodes. `files`, `folders` and `dag` say how files become blocks.
+Programs use `Content`, which is available as ``ctx.content`` and ``node.content``. All nodes of a user on one machine
+share one store.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Adding content again never takes access away. This module finds out who can still read it."""
+"""Access checks for stored content: expiry, and readers that remain after content is added again.
+
+Expired content is never served, even before garbage collection has removed it. Adding content again never takes access
+away, so the user gets a warning that names the remaining readers.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from .store._removal import roots_of
 
 
 def living(store: BlockStore, trees: Iterable[Tree]) -> Sequence[Tree]:
-    """Those of a store's trees that have not expired. The others are dropped. Blocks."""
+    """Return the trees that have not expired, and drop the others from the store. This call blocks."""
     now_us = time.time_ns() // 1000
     found: list[Tree] = []
     for tree in trees:
@@ -24,16 +28,16 @@ def living(store: BlockStore, trees: Iterable[Tree]) -> Sequence[Tree]:
 
 
 def holding(store: BlockStore, cid: Cid, realm: str) -> Sequence[Tree]:
-    """The trees of a realm that have a block, and have not expired. Blocks."""
+    """Return the unexpired trees of a realm that contain a block. This call blocks."""
     while True:
         trees = store.holds(cid, realm)
         found = living(store, trees)
         if len(found) == len(trees) or store.read_only:
-            return found  # else one of equal terms may stand behind one that has expired
+            return found  # Otherwise an expired tree may have hidden a live tree with equal terms.
 
 
 def wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
-    """A warning if others than those whom `terms` name can read some content on this store. Blocks."""
+    """Return a warning if the content has more readers on this store than `terms` allows. This call blocks."""
     found = (*store.trees(root=root, realm=terms.realm), *store.holds(root, terms.realm))
     elsewhere = [tree for tree in store.trees(root=root) if tree.public and tree.realm != terms.realm]
     wider = [tree for tree in (*found, *elsewhere) if _further_readers(tree, terms)]
@@ -49,7 +53,7 @@ def wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
 
 
 def _further_readers(tree: Tree, terms: Tree) -> list[str]:
-    """Who may read a tree, and is not named by the terms."""
+    """Return the readers of `tree` that `terms` does not include."""
     if terms.public:
         return []
     if tree.public and tree.complete:

@@ -1,4 +1,4 @@
-"""Adds data to the store: all of it, or nothing."""
+"""Add files, folders, bytes and streams to the store atomically."""
 
 from __future__ import annotations
 
@@ -28,28 +28,26 @@ Result = TypeVar("Result")
 
 
 PART = 4 << 20
-"""Bytes that are read from a stream at a time."""
+"""The number of bytes to read from a stream at a time."""
 Progress = Callable[[int, int], None]
-"""Told the bytes that are done, and all of them; 0 if that is unknown."""
+"""Receives the bytes done and the total bytes. The total is 0 while it is unknown."""
 
 
 def name_of(path: Path) -> str:
-    """The name of a file or folder, as a store keeps it: Unicode text, also for ``.`` and ``..``."""
+    """Return the name of a file or folder as valid Unicode. ``.`` and ``..`` are resolved first."""
     return os.fsencode(path.name if path.name not in {"", ".."} else path.resolve().name).decode(errors="replace")
 
 
 class Addition:
-    """One addition to a store, for a ``with`` block. It is dropped unless `finish` was called.
+    """A context manager for one addition to a store, which is rolled back unless `finish` is called.
 
     Args:
-        store: where to.
-        terms: what is kept beside the blocks.
-        state: makes the statement of its origin, of its root; None: there is none.
-        hosted: who may belong to the group of the terms, for which files are then encrypted; None: they are added as
-            they are.
+        terms: The permissions and other metadata to store with the blocks.
+        hosted: The agents that may belong to the group in `terms`. If None, files are not encrypted.
+        state: Creates the provenance statement for the root address. If None, no statement is stored.
 
     Raises:
-        ConfigurationError, Unauthorized: nobody here belongs to it, see `sealer_for`.
+        ConfigurationError, Unauthorized: No agent of this node belongs to the group. See `sealer_for`.
     """
 
     def __init__(
@@ -81,27 +79,26 @@ class Addition:
             self.store.drop(self._tree)
 
     def stop(self) -> None:
-        """Lets the next `write` fail: nobody waits for the result."""
+        """Cancel the addition by making the next `write` fail."""
         self._stopped.set()
 
     def write(self, cid: Cid, data: Buffer) -> None:
-        """Takes a block."""
         if self._stopped.is_set():
             raise ContentFailed("the addition was cancelled: nothing was kept of it")
         self.store.write(self._tree, cid, data)
 
     def keep(self, cid: Cid) -> bool:
-        """Takes a block that the store has. Returns False if it has not."""
+        """Add a block that is already in the store. Return False if the store lacks the block."""
         return self.store.keep(self._tree, [cid])[0]
 
     def builder(self) -> FileBuilder | SealedBuilder:
-        """Makes the blocks of a file."""
+        """Return a builder for one file, which encrypts if the addition has a group."""
         return FileBuilder(self.write) if self._sealer is None else self._sealer.builder()
 
     def path(
         self, path: Path, *, hidden: bool, progress: Callable[[int], None], selection: Selection | None = None
     ) -> DagLink:
-        """Makes the blocks of a file or folder. See `add_path`."""
+        """Write the blocks of a file or folder. See `add_path`."""
         if self._sealer is None:
             return add_path(path, self.write, hidden=hidden, progress=progress, selection=selection)
         if not path.is_dir():
@@ -111,14 +108,15 @@ class Addition:
     def _sealed_file(self, path: Path, progress: Callable[[int], None]) -> DagLink:
         builder, found = self.builder(), file_status(path)
         with path.open("rb", buffering=0) as file:
-            while builder.size <= found.st_size and (data := file.read(PART)):  # something may write to it for ever
+            while builder.size <= found.st_size and (data := file.read(PART)):
+                # Another process may append without end.
                 builder.add(data)
                 progress(len(data))
         check_unchanged(path, found, builder.size)
         return builder.finish()
 
     def finish(self, root: DagLink) -> Cid:
-        """All blocks were written. Returns when they are on the disk."""
+        """Commit the addition after its last block, and wait until it is on disk."""
         origin = self._state(root.cid) if self._state is not None else b""
         self.store.finish(self._tree, root.cid, root.size, origin=origin)
         self._finished = True
@@ -128,8 +126,11 @@ class Addition:
 
 
 def blocks(root: Cid, get: Callable[[Cid], Buffer], *, versions: bool = False) -> Iterator[Cid]:
-    """The addresses of all blocks of some content, each once, parents before children. `get` is only asked for blocks
-    with links. With `versions`, a block that is linked in both CID versions comes once for each version."""
+    """Yield the address of each block of some content once, parents before children.
+
+    `get` is called only for blocks with links. With `versions`, a block that is linked in both CID versions is yielded
+    once for each version.
+    """
     seen: set[Cid | bytes] = set()
     left = [root]
     while left:
@@ -142,11 +143,11 @@ def blocks(root: Cid, get: Callable[[Cid], Buffer], *, versions: bool = False) -
 
 
 def keep(store: BlockStore, terms: Tree, has: Callable[[Cid], bool] = lambda _: True) -> None:
-    """Adds content whose blocks the store has already.
+    """Add content whose blocks are already in the store.
 
     Args:
-        terms: with its root.
-        has: whether a block of the store may be used for it.
+        terms: The metadata of the new tree, including its root.
+        has: Returns whether a stored block may be used.
 
     Raises:
         ContentNotFound: a block is missing.
@@ -168,13 +169,13 @@ def keep(store: BlockStore, terms: Tree, has: Callable[[Cid], bool] = lambda _: 
 
 
 def pin(store: BlockStore, root: Cid, realm: str) -> None:
-    """Keeps content that is in the store, by itself or as a part of other content. Raises `ContentNotFound`."""
+    """Pin stored content, which may be a part of other content. Raises `ContentNotFound`."""
     if store.pin(root, realm):
         return
     trees = [tree for tree in store.readable(root, realm) if tree.complete]
     if not trees:
         raise ContentNotFound(f"{root} was removed from the store meanwhile: try again")
-    for tree in trees:  # each has its own readers
+    for tree in trees:  # Each tree has its own readers.
         keep(store, replace(tree, id=0, root=root, pinned=True, name="", origin=b"", expires_us=0))
 
 
@@ -186,11 +187,11 @@ def add(
     hidden: bool = False,
     selection: Selection | None = None,
 ) -> Cid:
-    """Adds a file, a folder, bytes or an open file.
+    """Add a file, a folder, bytes or an open file.
 
     Args:
-        hidden: with the files of a folder whose names begin with a dot.
-        selection: which entries of a folder are added. It takes the place of `hidden`.
+        hidden: Whether to include entries whose names start with a dot.
+        selection: Which entries of a folder to add. It overrides `hidden`.
 
     Raises:
         ContentStoreFull, ContentInvalid, ContentFailed, OSError: see `Content.put`.
@@ -203,7 +204,7 @@ def add(
 
 
 def address(source: Path | Buffer | IO[bytes], selection: Selection, progress: Progress) -> Cid:
-    """The address that `add` would return. Nothing is stored."""
+    """Compute the address that `add` would return, without storing anything."""
     return _read(
         source, progress, FileBuilder, lambda path, read: add_path(path, progress=read, selection=selection)
     ).cid
@@ -283,7 +284,7 @@ async def _read_stream(source: AsyncIterable[bytes], builder: FileBuilder | Seal
 
 
 async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress: Progress) -> Cid:
-    """Adds what comes. Raises as `add`, and what the stream raises."""
+    """Add the bytes of an asynchronous stream. Raises the errors of `add` and of the stream."""
     builder = addition.builder()
     try:
         await _read_stream(source, builder, progress)
@@ -293,7 +294,11 @@ async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress:
 
 
 async def in_own_thread(work: Callable[[], Result], name: str) -> Result:
-    """What `work` returns or raises. If this is cancelled, it goes on, and nobody waits for it."""
+    """Run `work` in a new daemon thread, and return its result. Cancellation does not stop the thread.
+
+    Use this for calls that can block indefinitely, such as reading from a pipe. `asyncio.to_thread` has only a few
+    threads, and a program waits for them when it exits.
+    """
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[Result] = loop.create_future()
 
@@ -310,7 +315,7 @@ async def in_own_thread(work: Callable[[], Result], name: str) -> Result:
             outcome = work(), None
         except BaseException as error:
             outcome = None, error
-        with suppress(RuntimeError):  # the event loop is closed
+        with suppress(RuntimeError):  # The event loop is closed.
             loop.call_soon_threadsafe(settle, *outcome)
 
     threading.Thread(target=run, name=name, daemon=True).start()

@@ -1,4 +1,4 @@
-"""States the origin of what an agent adds, signed by its node where that has an identity."""
+"""Create provenance statements for added content. They are signed if the node has an identity."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ from .provenance._signed_statements import EnvelopeSigner, stated
 
 
 class StatementSigner(EnvelopeSigner, Protocol):
-    """A node's identity: signs statements, and verifies those of others."""
+    """The identity of a node, which signs its own statements and verifies the statements of other nodes."""
 
     @property
     def enrolment(self) -> bytes:
-        """Shows others whose the key is."""
+        """The enrolment that proves who owns the key."""
         ...
 
     def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
-        """See `provenance.claims.Check`."""
+        """Verify a signature. See `Check` in `provenance._signed_statements`."""
         ...
 
 
 @runtime_checkable
 class AttestingGuard(Protocol):
-    """A guard of frames that can sign statements, too."""
+    """A frame guard that can also sign statements."""
 
     @property
     def attester(self) -> StatementSigner: ...
 
 
 def attester_of(guard: object) -> StatementSigner | None:
-    """The identity of the node that has this guard; None if it has none."""
+    """Return the identity of the node with this guard, or None if the node has no identity."""
     return guard.attester if isinstance(guard, AttestingGuard) else None
 
 
@@ -55,17 +55,17 @@ def origin_of(
     get: Callable[[Cid], bytes | None] | None = None,
     folders: Sequence[Cid] = (),
 ) -> bytes:
-    """The statement that goes with content: who has added it, when, with which program, and from what.
+    """Create the statement of who added some content, when, with which program and from which inputs.
 
     Args:
-        made_from: its inputs.
-        agent: who has added it; empty: the node itself.
-        attester: the node's identity; None: it has none, and the statement is not signed.
-        get: reads the blocks of the content, so that the statement of a file contains its SHA-256.
-        folders: the result of `folders_of`.
+        made_from: The inputs.
+        agent: The agent that added the content, or an empty string for the node itself.
+        attester: The node's identity. If None, the statement is not signed.
+        get: Reads the blocks of the content, so that the statement of a file can contain its SHA-256.
+        folders: The result of `folders_of`.
 
     Raises:
-        ContentInvalid: these are too many.
+        ContentInvalid: There are too many inputs.
     """
     origin = Origin(
         cid=root,
@@ -89,8 +89,11 @@ def folders_of(made_from: str | Iterable[str]) -> tuple[Cid, ...]:
 
 
 def _file_hash(root: Cid, get: Callable[[Cid], bytes | None]) -> str:
-    """The SHA-256 of a file of several blocks. Empty for a folder, and for an encrypted file, whose hash would let
-    anybody confirm a guess of its content."""
+    """Return the SHA-256 of a file of several blocks.
+
+    The result is empty for a folder. It is also empty for an encrypted file, because the hash would let anybody confirm
+    a guess of the plaintext.
+    """
 
     def block(cid: Cid) -> bytes:
         if (data := get(cid)) is None:

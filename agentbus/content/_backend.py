@@ -1,4 +1,4 @@
-"""A node's store and its exchange with other nodes, opened at their first use."""
+"""The content backend of a node: its block store, its transfers and its replication."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from .transfer import Exchange
 from .transfer._codec import MOST_READERS
 
 ROLE = "role:"
-"""What stands before a role among the readers of some content."""
+"""The prefix that marks a role in a list of readers."""
 
 
 class _SharedStore:
-    """A store that several nodes of this process use."""
+    """An open store, with the number of its users in this process."""
 
     def __init__(self, store: BlockStore) -> None:
         self.store = store
@@ -51,7 +51,7 @@ if hasattr(os, "register_at_fork"):
 
 
 def open_store(folder: Path) -> BlockStore:
-    """The store in a folder, which all nodes of this process share. Close it by `leave_store`."""
+    """Open the store in a folder, shared by all nodes of this process. Release it with `leave_store`."""
     with _lock:
         opened = _stores.get(folder)
         if opened is None:
@@ -76,7 +76,7 @@ def leave_store(folder: Path) -> None:
 
 
 def check_readers(readers: Iterable[str]) -> tuple[str, ...]:
-    """The readers, each once. Raises `ConfigurationError` for one that is neither an agent's name nor a role."""
+    """Return the readers without duplicates. Raises `ConfigurationError` for an invalid agent name or role."""
     found = tuple(dict.fromkeys(readers))
     for name in found:
         try:
@@ -107,12 +107,11 @@ def may_read(inbound: Inbound, trees: Sequence[Tree]) -> bool:
 
 
 class ContentBackend:
-    """One node's.
+    """Connects a node's block store to the bus, and checks who may read. The store is opened on first use.
 
     Args:
-        bus, port: the node's.
-        folder: of the store; None for the user's.
-        hosted: the node's agents and identity, which may have keys of groups.
+        folder: The folder of the store, or None for the user's default store.
+        hosted: Returns the node's agents and identity, which may hold group keys.
     """
 
     def __init__(self, bus: Bus, port: Port, folder: Path | None = None, hosted: Hosted = tuple[object]) -> None:
@@ -123,14 +122,14 @@ class ContentBackend:
         self._store: BlockStore | None = None
         self._closed = False
         self._process = os.getpid()
-        self._guard = threading.Lock()  # of both
+        self._guard = threading.Lock()  # Protects `_store` and `_closed`.
         self.exchange = Exchange(bus, port, self.store, allowed=self._may_fetch, blame=self._blame, used=self._used)
         self.exchange.open()
         self.replicas = Replicas(port, self.store, self.exchange, allowed=self._may_read, used=self._used)
         self.replicas.open()
 
     def store(self) -> BlockStore:
-        """The store, opened at the first call. Blocks: call it in a thread. Raises `Closed`."""
+        """Return the store, and open it on the first call. Call this in a thread. Raises `Closed`."""
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         with self._guard:
@@ -141,7 +140,7 @@ class ContentBackend:
             return self._store
 
     def _may_read(self, inbound: Inbound, trees: Sequence[Tree]) -> bool:
-        # Who is not asked for a signature could have pieces sent to the inbox of somebody else.
+        # The sender of an unsigned request could have pieces sent to the inbox of another node.
         return (self.bus.guard is None or inbound.opened is not None) and may_read(inbound, trees)
 
     def _may_fetch(self, inbound: Inbound, trees: Sequence[Tree]) -> bool:
@@ -154,7 +153,7 @@ class ContentBackend:
         self.bus.refuse(inbox, ContentInvalid(f"{inbox} sent {why}"))
 
     async def close(self) -> None:
-        """Ends all downloads, and leaves the store."""
+        """Stop all downloads, and release the store."""
         await self.replicas.end()
         await self.exchange.end()
         await asyncio.to_thread(self._leave)

@@ -17,22 +17,22 @@ if TYPE_CHECKING:
     from typing import Protocol
 
     class Readable(Protocol):
-        """Bytes one after another: a file, a pipe, the body of an answer."""
+        """A byte stream, such as a file, a pipe or an HTTP response body."""
 
         def read(self, size: int, /) -> bytes: ...
 
 
 MAX_HEADER = 1 << 20
-"""Bytes: room for 25,000 roots."""
+"""The maximum size of a header in bytes, which is enough for 25,000 roots."""
 MAX_ADDRESS = 128
-"""Bytes that may stand before a block, within its frame."""
+"""The maximum size of the address before a block, in bytes."""
 VERSION_2 = b"\xa1\x67version\x02"
-"""All of the first header of a CAR file of version 2."""
+"""The complete first header of a version 2 CAR file."""
 CUT = "the CAR file is cut short: get all of it again. The blocks before are sound"
 
 
 def write_header(roots: Sequence[Cid]) -> bytes:
-    """What a CAR file begins with."""
+    """Encode the header of a CAR file."""
     addresses = [root.as_written() for root in roots]
     links = b"".join([b"\xd8\x2a%b\x00%b" % (_cbor_head(2, 1 + len(address)), address) for address in addresses])
     header = b"\xa2\x65roots%b%b\x67version\x01" % (_cbor_head(4, len(roots)), links)
@@ -40,22 +40,23 @@ def write_header(roots: Sequence[Cid]) -> bytes:
 
 
 def frame(cid: Cid, data: Buffer) -> bytes:
-    """A block as it stands in a CAR file, under its address in the version in which that was read."""
+    """Encode a block for a CAR file. The address keeps the CID version in which it was read."""
     address = cid.as_written()
     return b"%b%b%b" % (write_number(len(address) + len(data)), address, data)
 
 
 def read_car(stream: Readable) -> tuple[tuple[Cid, ...], Iterator[tuple[Cid, bytes]]]:
-    """The roots of a CAR file, and its blocks, each checked against its address. One block is in memory at a time.
+    """Return the roots of a CAR file and an iterator over its verified blocks. One block is in memory at a time.
 
     Raises:
-        ContentInvalid: it is no CAR file, is cut short, or declares more than a block may have. The blocks raise it
-            when they come to what is wrong.
+        ContentInvalid: The stream is not a CAR file, is truncated, or has an oversized block. The iterator raises this
+            error when it reaches the fault.
     """
     source = _Source(stream)
     header = source.section(MAX_HEADER)
     if header == VERSION_2:
-        sizes = source.exactly(40)  # 16 bytes of flags; where the inner file begins and its length; where the index is
+        # 16 bytes of flags, the offset and length of the inner file, and the offset of the index.
+        sizes = source.exactly(40)
         begin, length = (int.from_bytes(sizes[at : at + 8], "little") for at in (16, 24))
         source.skip(begin - 51)
         source.left = length
@@ -69,7 +70,7 @@ class _Source:
     def __init__(self, stream: Readable) -> None:
         self._stream = stream
         self.left = 1 << 63
-        """Bytes until the end of what is to be read."""
+        """The number of bytes that remain to be read."""
 
     def exactly(self, size: int) -> bytes:
         parts: list[bytes] = []
@@ -77,7 +78,7 @@ class _Source:
             raise ContentInvalid(CUT)
         self.left -= size
         while size:
-            part = self._stream.read(size)  # a pipe gives what it has
+            part = self._stream.read(size)  # A pipe may return fewer bytes.
             if not part:
                 raise ContentInvalid(CUT)
             parts.append(part)
@@ -90,7 +91,7 @@ class _Source:
         self.exactly(size)
 
     def section(self, most: int) -> bytes:
-        """The next bytes that stand behind their length; none at the end."""
+        """Read the next length-prefixed section. The result is empty at the end of the file."""
         first = self._stream.read(1) if self.left else b""
         if not first:
             return b""
@@ -136,7 +137,7 @@ def _read_roots(header: bytes) -> tuple[Cid, ...]:
                 length, at = _cbor(header, at, 2)
                 if tag != 42:
                     raise ValueError(tag)
-                roots.append(Cid.read(header[at + 1 : at + length])[0])  # behind a byte 0
+                roots.append(Cid.read(header[at + 1 : at + length])[0])  # Skip the leading zero byte.
                 at += length
         else:
             raise ValueError(key)
@@ -146,7 +147,7 @@ def _read_roots(header: bytes) -> tuple[Cid, ...]:
 
 
 def _cbor(data: bytes, at: int, kind: int) -> tuple[int, int]:
-    """The number at the head of a value of CBOR, such as its length, and where it ends."""
+    """Decode the head of a CBOR value. Return its number, such as a length, and the offset after the head."""
     value = data[at] & 31
     if data[at] >> 5 != kind or value > 27:
         raise ValueError(data[at])

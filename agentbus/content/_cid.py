@@ -19,12 +19,12 @@ from ..errors import ContentInvalid
 Buffer = bytes | bytearray | memoryview
 
 RAW, DAG_PB = 0x55, 0x70
-"""Codecs: a piece of a file as it is, and a node with links (see `dag`)."""
+"""The codecs for a raw piece of a file and for a node with links (see `_dag`)."""
 MAX_BLOCK = 4 << 20
-"""Bytes. Blocks of IPFS have 2 MiB at most; whatever is larger is refused before memory is taken for it."""
+"""The maximum block size in bytes. IPFS blocks have at most 2 MiB. Larger blocks are refused before allocation."""
 
 SHA2_256 = b"\x12\x20"
-"""What stands before a digest: the hash function and its length, 32 bytes."""
+"""The multihash prefix of a digest: the hash function, and the length of 32 bytes."""
 LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 BASES = {
@@ -36,7 +36,7 @@ BASES = {
     "m": LETTERS + "+/",
     "u": LETTERS + "-_",
 }
-"""The first letter of an address of version 1 names its base. Those of up to 36 digits ignore case."""
+"""The alphabets by multibase prefix. Bases with up to 36 digits ignore case."""
 CODECS = {0x71: "dag-cbor", 0x72: "a key (IPNS)", 0x0129: "dag-json", 0x0200: "JSON", 0x78: "git"}
 
 
@@ -50,10 +50,10 @@ class Cid(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Cid:
-        """Reads an address as people paste it: a CID, ``ipfs://...``, ``/ipfs/...`` or the URL of a gateway.
+        """Parse a CID, ``ipfs://...``, ``/ipfs/...`` or a gateway URL.
 
         Raises:
-            ContentInvalid: it is none, is damaged, or goes on to a file in a folder (see `parse_path`).
+            ContentInvalid: The string is not a valid address, or includes a path in a folder (see `parse_path`).
         """
         cid, path = parse_path(text)
         if path:
@@ -63,13 +63,13 @@ class Cid(NamedTuple):
 
     @classmethod
     def read(cls, data: Buffer, at: int = 0) -> tuple[Cid, int]:
-        """An address in its binary form, and where it ends.
+        """Decode a binary address. Return the address and the offset after it.
 
         Raises:
-            ContentInvalid: it is cut short, or of a codec or hash function that agentbus does not read.
+            ContentInvalid: The address is truncated, or uses an unsupported codec or hash function.
         """
         codec, version = DAG_PB, 0
-        if data[at : at + 2] != SHA2_256:  # else it is of version 0, which is the hash alone
+        if data[at : at + 2] != SHA2_256:  # Version 0 consists of the multihash alone.
             version, at = read_number(data, at)
             if version != 1:
                 raise ContentInvalid(f"no address of IPFS: its version is {version}, not 0 or 1. Copy it again")
@@ -118,7 +118,7 @@ def cid_of(codec: int, data: Buffer) -> Cid:
 
 
 def verify(cid: Cid, data: Buffer) -> None:
-    """Raises `ContentInvalid` unless the block is the one of this address."""
+    """Raise `ContentInvalid` unless the block matches the address."""
     if len(data) > MAX_BLOCK:
         raise ContentInvalid(f"block {cid} has {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
     if sha256(data).digest() != cid.digest:
@@ -126,10 +126,10 @@ def verify(cid: Cid, data: Buffer) -> None:
 
 
 def parse_path(text: str) -> tuple[Cid, tuple[str, ...]]:
-    """An address and the names that follow it, as in ``ipfs://CID/photos/cat.jpg``.
+    """Parse an address and the path that follows it, as in ``ipfs://CID/photos/cat.jpg``.
 
     Raises:
-        ContentInvalid: no address is in the text, or a damaged one.
+        ContentInvalid: The string contains no valid address.
     """
     given, text = text, text.strip(" \t\r\n\ufeff\u200b\"'<>")
     scheme = text.partition("/")[0].lower()
@@ -159,9 +159,9 @@ def _decode(cid: str, text: str) -> Cid:
     number = 0
     for digit in digits:
         number = number * len(alphabet) + alphabet.index(digit)
-    if len(alphabet) in {16, 32, 64}:  # whole digits hold more bits than whole bytes
+    if len(alphabet) in {16, 32, 64}:  # Remove the padding bits of the last digit.
         number >>= len(digits) * (len(alphabet).bit_length() - 1) % 8
-    data = number.to_bytes((number.bit_length() + 7) // 8, "big")  # the first byte of an address is never 0
+    data = number.to_bytes((number.bit_length() + 7) // 8, "big")  # An address never starts with a zero byte.
     if len(data) < 34:
         raise ContentInvalid(f"{shown(text)} is too short for an address: copy all of it")
     try:
@@ -174,13 +174,13 @@ def _decode(cid: str, text: str) -> Cid:
 
 
 def shown(text: str) -> str:
-    """A text from elsewhere as an error shows it: quoted, without control characters, and short."""
+    """Quote, escape and shorten an untrusted string for an error message."""
     return repr(text if len(text) <= 100 else f"{text[:80]}...")
 
 
 def read_number(data: Buffer, at: int) -> tuple[int, int]:
-    """An unsigned varint below 2**63, and where it ends. Raises `ContentInvalid`."""
-    if at < len(data) and data[at] < 128:  # most are
+    """Decode an unsigned varint below 2**63. Return the value and the offset after it. Raises `ContentInvalid`."""
+    if at < len(data) and data[at] < 128:  # Most numbers have one byte.
         return data[at], at + 1
     value = 0
     for shift in range(0, 63, 7):
@@ -195,7 +195,7 @@ def read_number(data: Buffer, at: int) -> tuple[int, int]:
 
 
 def write_number(value: int) -> bytes:
-    """An unsigned varint."""
+    """Encode an unsigned varint."""
     data = bytearray()
     while value > 127:
         data.append(value & 127 | 128)

@@ -19,17 +19,17 @@ from ._cid import DAG_PB, MAX_BLOCK, RAW, SHA2_256, Buffer, Cid, read_number, wr
 
 
 class DagLink(NamedTuple):
-    """A named reference to what lies below another block."""
+    """A named reference to another block and its descendants."""
 
     name: str
-    """In a folder, the name of the entry; else ``""``."""
+    """The name of the entry in a folder, or an empty string in a file."""
     size: int
-    """Bytes of all blocks below, nodes included: what IPFS calls Tsize. A claim of whoever made the node."""
+    """The size in bytes of all blocks below the link, including nodes (Tsize in IPFS). The value is not verified."""
     cid: Cid
 
 
 class NodeKind(IntEnum):
-    """What a node is."""
+    """The UnixFS type of a node."""
 
     RAW = 0
     """A piece of a file, in DAGs of older programs."""
@@ -37,34 +37,30 @@ class NodeKind(IntEnum):
     FILE = 2
     METADATA = 3
     SYMLINK = 4
-    """`DagNode.data` is its target."""
+    """`DagNode.data` holds the target of the link."""
     SHARD = 5
-    """A part of a large folder (see `folders`)."""
+    """A part of a large folder (see `_folder_dag`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class DagNode:
-    """A node, as its block says. Whether its links keep what it promises shows when they are followed."""
+    """A decoded node. The sizes that it declares are checked only when its links are followed."""
 
     kind: NodeKind
     links: tuple[DagLink, ...] = ()
     data: bytes = b""
-    """Of a file: what stands before the pieces that its links name."""
+    """In a file, the bytes that precede the linked pieces."""
     size: int = 0
-    """Bytes of the file, its pieces included; 0 unless it is a file."""
+    """The size of the whole file in bytes, or 0 if the node is not a file."""
     sizes: tuple[int, ...] = ()
     """Bytes of the file below each link."""
     hash_type: int = 0
     fanout: int = 0
-    """Places in a shard."""
+    """The number of slots in a shard."""
 
 
 def encode_node(node: DagNode) -> bytes:
-    """The node's block.
-
-    Raises:
-        ContentInvalid: a name is no Unicode text.
-    """
+    """Encode a node as a block. Raises `ContentInvalid` if a name is not valid Unicode."""
     fields = bytearray((8, node.kind))
     if node.data:
         fields += b"\x12%b%b" % (write_number(len(node.data)), node.data)
@@ -80,13 +76,13 @@ def encode_node(node: DagNode) -> bytes:
 
 
 def encode_link(name: bytes, link: DagLink) -> bytes:
-    """A link's part of its node's block."""
+    """Encode one link of a node."""
     fields = b"\x0a\x24%b\x12%b%b\x18%b" % (link.cid.to_bytes(), write_number(len(name)), name, write_number(link.size))
     return b"\x12%b%b" % (write_number(len(fields)), fields)
 
 
 def name_bytes(name: str) -> bytes:
-    """UTF-8. Raises `ContentInvalid` for a name that is no Unicode text, as Linux allows."""
+    """Encode a name as UTF-8. Raises `ContentInvalid` if the name is not valid Unicode, which Linux allows."""
     try:
         return name.encode()
     except UnicodeEncodeError:
@@ -94,11 +90,7 @@ def name_bytes(name: str) -> bytes:
 
 
 def decode_node(data: Buffer) -> DagNode:
-    """Reads a node's block.
-
-    Raises:
-        ContentInvalid: it is no node of a file, folder or symbolic link, or larger than a block may be.
-    """
+    """Decode a block. Raises `ContentInvalid` if it is too large, or is not a file, folder or symbolic link."""
     if len(data) > MAX_BLOCK:
         raise ContentInvalid(f"a block of {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
     links: list[DagLink] = []
@@ -116,7 +108,7 @@ def decode_node(data: Buffer) -> DagNode:
 
 
 def read_node(cid: Cid, data: Buffer) -> DagNode:
-    """What a block is: a node, or a raw piece of a file, whose bytes are not copied into `DagNode.data`.
+    """Decode a node, or describe a raw block without copying its bytes into `DagNode.data`.
 
     Raises:
         ContentInvalid: see `decode_node`.
@@ -125,13 +117,13 @@ def read_node(cid: Cid, data: Buffer) -> DagNode:
 
 
 def links(cid: Cid, data: Buffer) -> tuple[DagLink, ...]:
-    """The blocks right below this one; none below a raw piece of a file. Raises `ContentInvalid`."""
+    """Return the links of a block. A raw block has none. Raises `ContentInvalid`."""
     return () if cid.codec == RAW else decode_node(data).links
 
 
 def _link(data: bytes) -> DagLink:
     if data[:3] == b"\x0a\x24\x01" and data[4:6] == SHA2_256 and data[38:39] == b"\x12" and len(data) > 40:
-        name_end = 40 + data[39]  # nearly all links are written so, and read in a third of the time
+        name_end = 40 + data[39]  # Nearly all links have this layout, and this path reads them three times as fast.
         if data[39] < 128 and data[name_end : name_end + 1] == b"\x18" and data[3] in {RAW, DAG_PB}:
             size, end = read_number(data, name_end + 1)
             if end == len(data):
@@ -168,12 +160,12 @@ def _unixfs(content: bytes, links: tuple[DagLink, ...]) -> DagNode:
         if isinstance(value, bytes):
             if field == 2:
                 data = value
-            elif field == 4:  # packed, as some programs write it
+            elif field == 4:  # Some programs use the packed encoding.
                 sizes.extend(_numbers(value, len(links)))
         elif field == 4:
             sizes.append(value)
         else:
-            numbers[field] = value  # of those unknown, the mode of a file is one, each is kept once
+            numbers[field] = value  # Unknown fields, such as the file mode, are kept once each.
         if len(sizes) > len(links) or len(numbers) > 16:
             raise _damaged("more sizes than links")
     kind = numbers.get(1, -1)
@@ -187,7 +179,7 @@ def _unixfs(content: bytes, links: tuple[DagLink, ...]) -> DagNode:
 
 
 def _fields(data: Buffer) -> Iterator[tuple[int, int | bytes]]:
-    """The fields of a protobuf message: their numbers, and a number or bytes for each."""
+    """Yield the field number and the value of each field of a protobuf message."""
     at = 0
     while at < len(data):
         tag, at = read_number(data, at)

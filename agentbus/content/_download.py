@@ -1,4 +1,4 @@
-"""Gets content for a reader: from the store, and from other nodes if the store lacks something."""
+"""Load blocks for a reader from the local store, and download the missing blocks from other nodes."""
 
 from __future__ import annotations
 
@@ -19,13 +19,12 @@ from .transfer._downloader import Progress
 
 
 class BlockLoader:
-    """Fetches only the blocks that are asked for, until `start_whole` or `whole` asks for all of them.
+    """Loads the blocks of one item. Blocks are fetched on demand until `start_whole` or `whole` is called.
 
     Args:
-        station: the node's.
-        port: in whose name it is fetched.
-        root: its address.
-        progress: see `Exchange.fetch`.
+        port: The port in whose name blocks are requested.
+        root: The address of the content.
+        progress: See `Exchange.fetch`.
     """
 
     def __init__(self, station: ContentBackend, port: Port, root: Cid, progress: Progress | None) -> None:
@@ -41,13 +40,13 @@ class BlockLoader:
 
     @property
     def is_fetching(self) -> bool:
-        """Whether the store has lacked something."""
+        """Whether a download was started because the store lacked a block."""
         return self._fetch is not None
 
     def kept(self, cid: Cid) -> bytes | None:
-        """A block if the store has it for this realm. Blocks."""
+        """Return a block if the store has it for this realm. This call blocks."""
         store = self._station.store()
-        if not self._whole:  # else all blocks below the root are this realm's, too
+        if not self._whole:  # If the root's tree is complete, all of its blocks belong to this realm.
             held = store.readable(cid, self._realm)
             self._whole = cid == self._root and any(tree.complete for tree in held)
             if not held:
@@ -55,26 +54,26 @@ class BlockLoader:
         return store.get(cid)
 
     def _is_elsewhere(self, cid: Cid) -> bool:
-        """Whether the store has a block for another realm alone. Blocks."""
+        """Return whether the store has a block only for other realms. This call blocks."""
         store = self._station.store()
         if not store.has([cid])[0]:
             return False
-        store.commit()  # it may have come just now
+        store.commit()  # The block may have arrived after the last commit.
         return not store.readable(cid, self._realm)
 
     def _is_complete(self) -> bool:
-        """Whether the store has all of the content. Blocks."""
+        """Return whether the store has the complete content. This call blocks."""
         store = self._station.store()
         return any(tree.complete and not store.is_damaged(tree) for tree in store.readable(self._root, self._realm))
 
     async def block(self, cid: Cid) -> bytes:
-        """A block, from wherever it is."""
+        """Return a block from the store or from another node."""
         block = await asyncio.to_thread(self.kept, cid)
         if block is not None:
             return block
         fetch = self._fetching()
         if not fetch.lazy and await asyncio.to_thread(self._is_elsewhere, cid):
-            await fetch.done()  # somebody in this realm has to have it
+            await fetch.done()  # A node of this realm must provide the block.
         return await fetch.block(cid)
 
     async def prefetch(self, blocks: Sequence[tuple[Cid, int]]) -> None:
@@ -89,7 +88,7 @@ class BlockLoader:
         return [block for block in blocks if not store.readable(block[0], self._realm)]
 
     async def walk(self, file: Cid) -> FileWalk | SealedWalk:
-        """Reads a file, which may be encrypted for a group. Raises `Unauthorized`."""
+        """Return a walk over a file, which may be encrypted for a group. Raises `Unauthorized`."""
         if file.codec == RAW:
             return FileWalk(file)
         node = read_node(file, await self.block(file))
@@ -99,7 +98,7 @@ class BlockLoader:
         return await asyncio.to_thread(self.keys.opened, file, node, await self.block(first))
 
     async def whole(self) -> None:
-        """Returns when the store has all of it. Processes that share the store download it once."""
+        """Wait until the store has the complete content. Processes that share the store download it only once."""
         if self._fetch is not None and not self._fetch.lazy:
             await self._fetch.done()
         elif not await asyncio.to_thread(self._is_complete):
@@ -107,11 +106,12 @@ class BlockLoader:
                 await (await self._fetching_all(progress)).done()
 
     async def start_whole(self) -> None:
-        """Starts to fetch all of it in the background."""
+        """Start to fetch the complete content in the background."""
         await self._fetching_all(self._progress)
 
     def _fetching(self) -> Fetch:
-        if self._fetch is None or self._fetch.failed:  # a raw root is all of its content
+        if self._fetch is None or self._fetch.failed:
+            # A raw root is the complete content, so it is never fetched lazily.
             self._prefetched.clear()
             self._fetch = self._station.exchange.fetch(self._root, port=self._port, lazy=self._root.codec != RAW)
         return self._fetch
@@ -136,7 +136,7 @@ class BlockLoader:
 
 @asynccontextmanager
 async def leased(station: ContentBackend, root: Cid) -> AsyncGenerator[None]:
-    """Protects content from collections."""
+    """Protect content from garbage collection during the block."""
     leasing = asyncio.ensure_future(asyncio.to_thread(lambda: station.store().lease(root)))
     try:
         await asyncio.shield(leasing)

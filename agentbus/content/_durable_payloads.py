@@ -1,7 +1,8 @@
-"""The content of durable events that are larger than the broker takes, in the realm's stream of content.
+"""Store the payloads of durable events that exceed the broker's message size in the realm's content stream.
 
-Pieces are stored before their event, on ``{realm}.content.{node}.{epoch}-{number}.{piece}``, and live a little longer:
-see `messaging._durable_streams`. So an event needs neither its publisher's disk nor its publisher.
+The pieces are stored before their event, on ``{realm}.content.{node}.{epoch}-{number}.{piece}``, and expire a little
+later (see `messaging._durable_streams`). An event therefore stays readable without its publisher or the publisher's
+disk.
 """
 
 from __future__ import annotations
@@ -17,18 +18,13 @@ from ..transports._interface import Restricted
 from ._file_dag import FileBuilder
 
 HEAD = 1024
-"""Bytes that headers take beside a piece, at most."""
+"""The maximum size of the headers of a piece, in bytes."""
 AT_ONCE = 8
-"""Pieces that are on their way at once."""
+"""The number of pieces that are sent concurrently."""
 
 
 class DurablePayloadStore:
-    """One node's access to it.
-
-    Args:
-        bus: the node's.
-        streams: the realm's.
-    """
+    """Writes and reads the payloads of large durable events for one node."""
 
     def __init__(self, bus: Bus, streams: DurableStreams) -> None:
         self._bus = bus
@@ -36,16 +32,16 @@ class DurablePayloadStore:
         self._prefix = f"{bus.subjects.realm}.content."
 
     async def add(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
-        """Stores the bytes of a message.
+        """Store the payload of a message.
 
         Args:
-            timeout_s: the longest wait for each piece.
-            where: the place that they had before; by default a new one.
+            timeout_s: The timeout for each piece.
+            where: The location at which the payload was stored before. By default, a new location is used.
 
         Raises:
-            StorageFull: there is no room; nothing is left behind.
-            StorageFailed, NotConnected.
-            Unauthorized: the realm is older than large events.
+            StorageFull: The stream has no room. No pieces are left behind.
+            StorageFailed, NotConnected: The broker could not store a piece.
+            Unauthorized: The realm's permissions predate large events.
         """
         bus = self._bus
         where = where or f"{bus.node}.{bus.epoch:x}-{bus.take_numbers(1)}"
@@ -92,25 +88,25 @@ class DurablePayloadStore:
         return not isinstance(transport, Restricted) or transport.makes_streams
 
     async def _made_room(self) -> bool:
-        """Removes the content of events that are gone, if this node may. Returns whether there was any."""
+        """Purge the payloads of deleted events, if this node is allowed to. Return whether any were purged."""
         if self._may_purge:
             with suppress(AgentBusError):
                 return await self._streams.drop_content() > 0
         return False
 
     async def _remove(self, where: str) -> None:
-        """Removes what was stored of a message, if this node may. Else its age does."""
+        """Purge the stored pieces of a message, if this node is allowed to. Otherwise they expire later."""
         if self._may_purge:
             with suppress(AgentBusError):
                 await self._bus.transport.purge(self._streams.content, f"{self._prefix}{where}.*")
 
     async def fetch(self, told: LargeMessage) -> bytes:
-        """The bytes of a message.
+        """Read the payload of a message.
 
         Raises:
-            ContentNotFound: the stream has dropped them.
-            ContentInvalid: they are not what the message said.
-            StorageFailed, NotConnected, Unauthorized.
+            ContentNotFound: The stream has dropped the payload.
+            ContentInvalid: The payload does not match the address or size in the message.
+            StorageFailed, NotConnected, Unauthorized: The stream cannot be read.
         """
         pieces: list[bytes] = []
         size = 0

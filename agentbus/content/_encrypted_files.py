@@ -42,9 +42,9 @@ class Sealer:
     """Encrypts the files of one addition.
 
     Args:
-        key: the addition's, 32 random bytes.
-        first: the block that each file begins with.
-        write: gets each block.
+        key: The key of the addition, which is 32 random bytes.
+        first: The link to the key block, with which each file starts.
+        write: Receives each block.
     """
 
     def __init__(self, key: bytes, first: DagLink, write: Write) -> None:
@@ -53,15 +53,15 @@ class Sealer:
         self.write = write
 
     def builder(self) -> SealedBuilder:
-        """Makes the blocks of the next file."""
+        """Return a builder for the next file."""
         return SealedBuilder(self)
 
 
 class SealedBuilder:
-    """Makes the blocks of one encrypted file, as `FileBuilder` does of others.
+    """Creates the blocks of one encrypted file. It has the interface of `FileBuilder`.
 
     Attributes:
-        size: bytes of the file so far, before they are encrypted.
+        size: The number of plaintext bytes so far.
     """
 
     def __init__(self, sealer: Sealer) -> None:
@@ -75,11 +75,11 @@ class SealedBuilder:
         self._room = CHUNK - SALT_BYTES - TAG_BYTES
 
     def add(self, data: Buffer) -> None:
-        """The next bytes of the file, as many as there are."""
+        """Append any number of bytes to the file."""
         view = memoryview(data).cast("B")
         self.size += len(view)
         at = 0
-        while len(self._rest) + len(view) - at > self._room:  # more follows, so this piece is not the last one
+        while len(self._rest) + len(view) - at > self._room:  # More data follows, so this piece is not the last.
             end = at + self._room - len(self._rest)
             self._rest += view[at:end]
             self._piece(last=False)
@@ -102,19 +102,19 @@ class SealedBuilder:
 
 
 class SealedWalk:
-    """Reads an encrypted file, as `FileWalk` does others: `take` returns what was encrypted.
+    """Reads an encrypted file. It has the interface of `FileWalk`, and `take` returns plaintext.
 
     Args:
-        root: the file's address.
-        start: where in the file the encrypted bytes begin.
-        end: where they end, which is the file's size.
-        key: the addition's.
+        root: The address of the file.
+        start: The offset at which the ciphertext starts.
+        end: The offset at which the ciphertext ends, which is the size of the stored file.
+        key: The key of the addition.
 
     Attributes:
-        size: bytes of the file before it was encrypted.
+        size: The size of the plaintext in bytes.
 
     Raises:
-        ContentInvalid: it is too short to be encrypted.
+        ContentInvalid: The file is too short to be an encrypted file.
     """
 
     def __init__(self, root: Cid, start: int, end: int, key: bytes) -> None:
@@ -154,10 +154,10 @@ class SealedWalk:
         return [] if self._salt_walk else self._walk.upcoming(self._skip + count)
 
     def take(self, block: Buffer) -> Buffer:
-        """The bytes of the file that are in this block; none in many.
+        """Return the plaintext that this block completes, which is often empty.
 
         Raises:
-            ContentInvalid: it is no part of this file, or not in its place.
+            ContentInvalid: The block does not belong at this position of the file.
         """
         if self._salt_walk is not None:
             self._rest += self._salt_walk.take(block)

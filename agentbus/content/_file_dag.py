@@ -18,44 +18,44 @@ from ._cid import DAG_PB, RAW, Buffer, Cid, cid_of
 from ._dag import DagLink, DagNode, NodeKind, encode_node, read_node
 
 CHUNK = 1 << 20
-"""Bytes of a piece. The last one may be smaller."""
+"""The size of a piece in bytes. The last piece may be smaller."""
 WIDTH = 1024
-"""Links of a node."""
+"""The maximum number of links in a node."""
 DEPTH = 32
-"""Nodes above one another that a file may have. Six hold more than any disk."""
+"""The maximum depth of a file's tree. Six levels hold more than any disk."""
 MOST_LEFT = 1 << 16
-"""Blocks that a file may name before they are read. Agentbus makes at most `WIDTH` for each level of nodes."""
+"""The maximum number of linked blocks that wait to be read. Files from agentbus have at most `WIDTH` per level."""
 
 Write = Callable[[Cid, Buffer], None]
-"""Takes a block. The buffer is only lent: it changes after the call."""
+"""Receives a block. The buffer is reused after the call."""
 
 
 def ignore(_cid: Cid, _data: Buffer) -> None:
-    """A `Write` for whoever wants the address alone."""
+    """A `Write` that discards blocks, for computing only the address."""
 
 
 class FilePart(NamedTuple):
-    """A part of a file: what links to it must say."""
+    """A subtree of a file, as its parent node describes it."""
 
     link: DagLink
     size: int
-    """Bytes of the file that it holds."""
+    """The number of file bytes in the subtree."""
 
 
 class FileBuilder:
-    """Makes the blocks of one file. `write` gets each of them, children before parents."""
+    """Creates the blocks of one file, and passes them to `write`, children before parents."""
 
     def __init__(self, write: Write = ignore) -> None:
         self._write = write
         self._rest = bytearray()
-        """Less than a piece."""
+        """The bytes that do not fill a piece yet."""
         self._levels: list[list[FilePart]] = [[]]
-        """Parts that wait for a node above them: pieces, nodes above pieces, and so on. Each has fewer than `WIDTH`."""
+        """The parts without a parent yet, by level, starting with the pieces. Each level has fewer than `WIDTH`."""
         self.size = 0
         """Bytes of the file so far."""
 
     def add(self, data: Buffer) -> None:
-        """The next bytes of the file, as many as there are."""
+        """Append any number of bytes to the file."""
         view = memoryview(data).cast("B")
         at = 0
         if self._rest:
@@ -71,14 +71,14 @@ class FileBuilder:
         self._rest += view[at:]
 
     def add_leaf(self, cid: Cid, size: int) -> None:
-        """The next piece, which was hashed and written elsewhere: `CHUNK` bytes, or fewer if it is the last one."""
+        """Append a piece that was already hashed and written. Only the last piece may be smaller than `CHUNK`."""
         if self._rest or self.size % CHUNK:
             raise ValueError("add_leaf after data that is no whole piece: add whole pieces, or data alone")
         self.size += size
         self._put(FilePart(DagLink("", size, cid), size), 0)
 
     def finish(self) -> DagLink:
-        """Ends the file. The link's name is empty, and its size is that of all blocks; the file's own is `size`."""
+        """Finish the file, and return an unnamed link to it. The size of the link includes the nodes."""
         if self._rest or self._levels == [[]]:
             self._piece(self._rest)
         level = 0
@@ -109,7 +109,7 @@ class FileBuilder:
 
 
 def write_node(node: DagNode, write: Write) -> DagLink:
-    """Writes a node, and links to it."""
+    """Write a node, and return a link to it."""
     block = encode_node(node)
     cid = cid_of(DAG_PB, block)
     write(cid, block)
@@ -117,12 +117,14 @@ def write_node(node: DagNode, write: Write) -> DagLink:
 
 
 class FileWalk:
-    """Reads a file, or a range of its bytes, without asking for blocks itself: whoever drives it fetches `wanted`,
-    checks it against its address, and gives it to `take`, until `wanted` is None.
+    """Reads a file, or a byte range of it, without doing I/O.
 
-    A block tells how much of the file lies below it, and the next ones are held to that. So the work is bounded by the
-    bytes that were asked for. These may be far more than the blocks have, which may repeat: compare `size`, known after
-    the first block, with the room that there is.
+    The caller fetches the block `wanted`, verifies it against its address, and passes it to `take`, until `wanted` is
+    None.
+
+    Each node declares how many bytes lie below it, and its children are checked against that. The work is therefore
+    bounded by the number of bytes requested. Because blocks can repeat, a file can be far larger than its blocks.
+    Compare `size`, which is known after the first block, with the available space.
     """
 
     def __init__(self, root: Cid, start: int = 0, end: int | None = None) -> None:
@@ -131,7 +133,7 @@ class FileWalk:
         self._root = root
         self._at, self._end = start, end
         self._left: list[tuple[Cid, int, int | None, int]] = [(root, 0, None, 0)]
-        """Next one last: address, offset in the file, bytes that it must hold, depth."""
+        """A stack of the blocks to read: address, offset in the file, expected size and depth."""
 
     @property
     def wanted(self) -> Cid | None:
@@ -150,10 +152,10 @@ class FileWalk:
         return [(cid, (size or 0) if cid.codec == RAW else 0) for cid, _, size, _ in needed]
 
     def take(self, block: Buffer) -> Buffer:
-        """The bytes of the file that are in this block; none in many.
+        """Return the requested file bytes in this block. Most nodes have none.
 
         Raises:
-            ContentInvalid: it is no part of a file, or holds less or more than the blocks above it say.
+            ContentInvalid: The block is not part of a file, or its size differs from what its parent declares.
         """
         cid, offset, size, depth = self._left.pop()
         node = read_node(cid, block)

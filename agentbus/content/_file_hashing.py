@@ -1,7 +1,7 @@
-"""The blocks and addresses of files and folders on the disk.
+"""Hash files and folders on disk into blocks and addresses.
 
-Threads hash the pieces of a large file, because `hashlib` lets other threads run meanwhile. Each reads into one buffer
-of its own, so the memory does not depend on the size of the file.
+Several threads hash the pieces of a large file, because `hashlib` releases the GIL. Each thread reads into one buffer,
+so memory use does not depend on the size of the file.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
     Progress = Callable[[int], None]
 
 RUN = 16
-"""Pieces that a thread hashes in one go. A file of fewer is hashed without further threads."""
+"""The number of pieces in one job of a thread. Smaller files are hashed in the calling thread."""
 Run = list[tuple[Cid, int]]
 
 
 def address(path: str | os.PathLike[str], *, hidden: bool = False, threads: int = 2) -> DagLink:
-    """The address of a file or folder, which is only read: see `add_path`."""
+    """Compute the address of a file or folder without storing it. See `add_path`."""
     return add_path(path, hidden=hidden, threads=threads)
 
 
@@ -47,20 +47,20 @@ def add_path(
     progress: Progress = lambda _: None,
     selection: Selection | None = None,
 ) -> DagLink:
-    """Makes the blocks of a file or folder. If `path` itself is a symbolic link, it is followed.
+    """Create the blocks of a file or folder. If `path` itself is a symbolic link, it is followed.
 
     Args:
-        write: gets each block, children before parents. Several threads call it at once.
-        hidden: with the files and folders below `path` whose names begin with a dot.
-        threads: that hash a large file.
-        progress: gets the bytes of each part of a file once they are read. It is called in the calling thread.
-        selection: which entries of a folder are added. It takes the place of `hidden`.
+        write: Receives each block, children before parents. Several threads call it concurrently.
+        hidden: Whether to include entries whose names start with a dot.
+        threads: The number of threads that hash a large file.
+        progress: Receives the size of each part that was read. It is called in the calling thread.
+        selection: Which entries of a folder to add. It overrides `hidden`.
 
     Raises:
-        ContentInvalid: something is neither a file, folder nor link, its name is no Unicode text, or a followed link
-            is broken or part of a cycle.
-        ContentFailed: a file changed while it was read.
-        OSError: something can't be read.
+        ContentInvalid: An entry is not a file, folder or link, a name is not valid Unicode, or a followed link is
+            broken or part of a cycle.
+        ContentFailed: A file changed while it was read.
+        OSError: An entry cannot be read.
     """
     with ExitStack() as stack:
         pool = stack.enter_context(ThreadPoolExecutor(threads, "content-hash")) if threads > 1 else None
@@ -74,7 +74,7 @@ def add_path(
 def add_folder(
     root: Path, write: Write, hidden: bool, add_file: Callable[[Path], DagLink], selection: Selection | None = None
 ) -> DagLink:
-    """Makes the blocks of a folder, and has `add_file` make those of each file in it. See `add_path`."""
+    """Create the blocks of a folder, and call `add_file` for each file in it. See `add_path`."""
     return FolderScan(write, selection or Selection(hidden=hidden), add_file).run(root)
 
 
@@ -82,11 +82,12 @@ def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: in
     found = file_status(path)
     builder = FileBuilder(write)
     pieces = max(-(-found.st_size // CHUNK), 1)
-    room = max(min(found.st_size, CHUNK), 1)  # with one byte a file that hides its size, as those in /proc, is noticed
+    # Reading at least one byte detects files that report a size of 0, as those in /proc do.
+    room = max(min(found.st_size, CHUNK), 1)
     jobs = (partial(_hash, path, range(at, min(at + RUN, pieces)), room, write) for at in range(0, pieces, RUN))
     for run in (job() for job in jobs) if pool is None or pieces <= RUN else _ahead(pool, 2 * threads, jobs):
         if builder.size % CHUNK:
-            break  # it has become shorter
+            break  # The file has shrunk.
         for cid, size in run:
             builder.add_leaf(cid, size)
         progress(sum(size for _, size in run))
@@ -95,7 +96,7 @@ def _file(path: Path, write: Write, pool: ThreadPoolExecutor | None, threads: in
 
 
 def file_status(path: Path) -> os.stat_result:
-    """What `check_unchanged` compares. Raises `ContentInvalid` if it is no file."""
+    """Return the status that `check_unchanged` compares. Raises `ContentInvalid` if this is not a regular file."""
     found = path.stat()
     if not S_ISREG(found.st_mode):
         raise ContentInvalid(f"{path} is neither a file, folder nor link: move it elsewhere, or hide it by a dot")
@@ -110,7 +111,7 @@ def check_unchanged(path: Path, before: os.stat_result, size: int) -> None:
 
 
 def _ahead(pool: ThreadPoolExecutor, most: int, jobs: Iterator[Callable[[], Run]]) -> Iterator[Run]:
-    """The results in order, while at most so many jobs are given out."""
+    """Run jobs in the pool, at most `most` at a time, and yield their results in order."""
     waiting: deque[Future[Run]] = deque()
     for job in jobs:
         waiting.append(pool.submit(job))
@@ -121,7 +122,7 @@ def _ahead(pool: ThreadPoolExecutor, most: int, jobs: Iterator[Callable[[], Run]
 
 
 def _hash(path: Path, pieces: range, room: int, write: Write) -> Run:
-    """Reads and writes some pieces of a file, each of at most `room` bytes; fewer if it has become shorter."""
+    """Hash and write a range of pieces of at most `room` bytes each. Stop early if the file has shrunk."""
     buffer = memoryview(bytearray(room))
     run: Run = []
     with path.open("rb", buffering=0) as file:

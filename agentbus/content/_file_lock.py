@@ -1,4 +1,10 @@
-"""Locks between processes. The system releases a lock when its process dies, so a kill never blocks others."""
+"""Lock files for saving and downloading. The kernel releases a lock when its process dies.
+
+Processes that share a store use a lock to download the same content only once. The first process locks a file that is
+named after the content, and writes its progress into that file. The other processes wait, report that progress as their
+own, and then find the content in the store. If the progress stops, they download the content themselves. This lock only
+saves work, and correctness does not depend on it.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +32,11 @@ POLL_S = 0.05
 
 
 class HeldLock:
-    """A lock that this process holds until the end of its ``with`` block.
+    """A lock that this process holds until the end of a ``with`` block.
 
     Attributes:
-        descriptor: of the locked file or folder.
-        found: whether the lock file existed already, as it does after its holder was killed.
+        descriptor: The open file or folder that is locked.
+        found: Whether the lock file already existed, as it does after its holder was killed.
     """
 
     def __init__(self, descriptor: int, file: Path | None, *, found: bool) -> None:
@@ -85,7 +91,7 @@ def _locked(descriptor: int, path: Path) -> bool:
 
 @asynccontextmanager
 async def download_turn(store: Path, root: Cid, progress: Progress | None) -> AsyncGenerator[Progress | None]:
-    """Waits while another user of the store downloads `root`. Yields the progress callback for the own download."""
+    """Wait while another user of the store downloads `root`. Yield the progress callback for this download."""
     held = await _wait(store / FOLDER / str(root), progress)
     if held is None:
         yield progress
@@ -110,7 +116,7 @@ async def download_turn(store: Path, root: Cid, progress: Progress | None) -> As
 
 
 async def _wait(path: Path, progress: Progress | None) -> HeldLock | None:
-    """Returns None if the holder has stalled, or if the store has no place for a lock."""
+    """Wait for the lock. Return None if its holder has stalled, or if the lock file cannot be created."""
     loop = asyncio.get_running_loop()
     seen, changed_s = b"", loop.time()
     with suppress(OSError):

@@ -20,7 +20,7 @@ from ._dag import DagLink, DagNode, NodeKind, encode_link, name_bytes, read_node
 from ._file_dag import Write, write_node
 
 SPLIT = 256 << 10
-"""Bytes of a node above which a folder becomes shards."""
+"""The node size in bytes above which a folder is sharded."""
 FANOUT = 256
 HASH_TYPE = 0x22
 """Murmur3 x64, of which the first 64 bits are used."""
@@ -28,23 +28,23 @@ WORD = (1 << 64) - 1
 
 WINDOWS = os.name == "nt"
 RESERVED = re.compile(r'[<>:"\\|?*\x00-\x1f]|[. ]$|^(con|prn|aux|nul|com\d|lpt\d)(\.|$)', re.IGNORECASE)
-"""What Windows takes for a path, a device or another name."""
+"""Matches names that Windows treats as a path, a device or an alias of another name."""
 
 
 def check_name(name: str, windows: bool = WINDOWS) -> None:
-    """Raises `ContentInvalid` for a name that leads out of its folder, or to no file, where it is saved."""
+    """Raise `ContentInvalid` if saving an entry with this name would leave its folder or create no file."""
     if name in {"", ".", ".."} or "/" in name or "\0" in name or (windows and RESERVED.search(name)):
         raise ContentInvalid(f"a folder with an entry named {shown(name)}, which is no name of a file here: rename it")
 
 
 def build_folder(entries: Iterable[DagLink], write: Write) -> DagLink:
-    """Makes the blocks of a folder. `write` gets them, children before parents.
+    """Create the blocks of a folder, and pass them to `write`, children before parents.
 
     Returns:
-        A link without a name, whose size is that of all blocks below.
+        An unnamed link whose size includes all blocks below it.
 
     Raises:
-        ContentInvalid: two entries have one name, or a name can't be that of a file.
+        ContentInvalid: Two entries have the same name, or a name is not a valid file name.
     """
     links = tuple(entries)
     if len({link.name for link in links}) < len(links):
@@ -59,7 +59,7 @@ def build_folder(entries: Iterable[DagLink], write: Write) -> DagLink:
 
 
 def build_symlink(target: str, write: Write) -> DagLink:
-    """Makes the block of a symbolic link. Its target is kept as it is, wherever that may be."""
+    """Create the block of a symbolic link. The target is stored unchanged and unchecked."""
     return write_node(DagNode(NodeKind.SYMLINK, data=name_bytes(target)), write)
 
 
@@ -81,7 +81,7 @@ def _shard(entries: list[tuple[int, DagLink]], depth: int, write: Write) -> DagL
 
 @dataclass(frozen=True, slots=True)
 class _Shard:
-    """A block that is to be read, and where its names belong: their hashes begin with `bits` bits of `prefix`."""
+    """A shard to read. The hashes of its names must start with `prefix`, which has `bits` bits."""
 
     cid: Cid
     prefix: int = 0
@@ -89,11 +89,13 @@ class _Shard:
 
 
 class FolderWalk:
-    """Lists a folder, or finds one entry of it, without asking for blocks itself: whoever drives it fetches `wanted`,
-    checks it against its address, and gives it to `take`, until `wanted` is None.
+    """Lists a folder, or finds one entry, without doing I/O.
 
-    Each name must be in the shard that its hash says. So no entry comes twice, and blocks that are linked to many times
-    end the walk at their second entry.
+    The caller fetches the block `wanted`, verifies it against its address, and passes it to `take`, until `wanted` is
+    None.
+
+    Each name must be in the shard that its hash selects. No entry can therefore appear twice, and a shard that is
+    linked many times fails the walk on its second visit.
     """
 
     def __init__(self, root: Cid, name: str | None = None, *, windows: bool = WINDOWS) -> None:
@@ -110,10 +112,10 @@ class FolderWalk:
         return [shard.cid for shard in self._left[: -count - 1 : -1]]
 
     def take(self, block: Buffer) -> list[DagLink]:
-        """The entries in this block.
+        """Return the entries in this block.
 
         Raises:
-            ContentInvalid: it is no folder, or names a file outside of it.
+            ContentInvalid: The block is not a folder, or a name would lead out of the folder.
         """
         shard = self._left.pop()
         node = read_node(shard.cid, block)
@@ -155,7 +157,7 @@ class FolderWalk:
 
 
 def read_folder(root: Cid, get: Callable[[Cid], Buffer], name: str | None = None) -> Iterator[DagLink]:
-    """The entries of a folder, or the one of this name, in the order of their blocks. See `FolderWalk`."""
+    """Yield the entries of a folder in block order, or only the entry called `name`. See `FolderWalk`."""
     walk = FolderWalk(root, name)
     while walk.wanted:
         yield from walk.take(get(walk.wanted))

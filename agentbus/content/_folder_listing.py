@@ -1,4 +1,4 @@
-"""What is in a folder."""
+"""List folders and resolve paths, fetching only the blocks that are needed."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ KINDS = {NodeKind.FOLDER: "folder", NodeKind.SHARD: "folder", NodeKind.SYMLINK: 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """What is in a folder.
+    """An entry of a folder.
 
     Attributes:
-        name: its name there.
-        cid: its address.
-        size: bytes on the disk of a store, as the folder says.
+        name: The name of the entry in the folder.
+        cid: The address of the entry.
+        size: The number of bytes that the entry takes in a store, as the folder declares it.
         kind: ``file``, ``folder`` or ``link``.
     """
 
@@ -37,7 +37,7 @@ class Entry:
 
 
 async def entries(folder: Cid, block: Block) -> Sequence[Entry]:
-    """All of a folder, by name."""
+    """Return the entries of a folder, sorted by name."""
     found = sorted([link async for link in _links(folder, block)])
     nodes = list(dict.fromkeys(link.cid for link in found if link.cid.codec != RAW))  # a raw block is always a file
     kinds: dict[Cid, str] = {}
@@ -48,7 +48,7 @@ async def entries(folder: Cid, block: Block) -> Sequence[Entry]:
 
 
 async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
-    """What a path in a folder leads to. Raises `ContentNotFound`."""
+    """Resolve a path in a folder to an address. Raises `ContentNotFound`."""
     for name in names:
         found = [link async for link in _links(folder, block, name)]
         if not found:
@@ -70,7 +70,7 @@ async def _links(folder: Cid, block: Block, name: str | None = None) -> AsyncIte
 
 
 async def _several(cids: Sequence[Cid], block: Block) -> dict[Cid, bytes]:
-    """Gets blocks concurrently. After an error, none of the requests goes on."""
+    """Get blocks concurrently. An error cancels the remaining requests."""
     requests = [asyncio.ensure_future(block(cid)) for cid in cids]
     try:
         return dict(zip(cids, await asyncio.gather(*requests), strict=True))

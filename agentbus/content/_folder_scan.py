@@ -47,12 +47,13 @@ class FolderScan:
         self._write = write
         self._selection = selection
         self._add_file = add_file
-        self._open: list[_OpenFolder] = []  # a stack, because folders can be nested more deeply than Python calls
+        # An explicit stack, because folders can be nested beyond the recursion limit.
+        self._open: list[_OpenFolder] = []
         self._hidden: list[str] = []
         self._hidden_count = 0
 
     def run(self, root: Path) -> DagLink:
-        """Returns a link to the folder. Raises as `hashing.add_path`."""
+        """Return a link to the folder. Raises the errors of `_file_hashing.add_path`."""
         real = root.resolve()
         if self._is_store(real):
             raise ContentInvalid(f"{root} is the content store itself. To back it up, copy the folder")

@@ -1,10 +1,10 @@
-"""Content that is encrypted for a group: who has its keys, and how a file tells that it is encrypted.
+"""Key handling for content that is encrypted for a group.
 
-Such a file is one of IPFS like any other, so every node can keep and give it. Its first block holds the key, encrypted
-for each member; the rest is what `sealed` makes of the file. All files of an addition share the first block.
+An encrypted file is an ordinary IPFS file, so every node can store and serve it. Its first block holds the content key,
+encrypted for each member, and `_encrypted_files` creates the rest. All files of an addition share that first block.
 
-This package knows no groups. The agents of a node that do fulfil the protocols here, as
-`agentbus.security.sealing.GroupMember` does.
+This package does not manage groups. Agents such as `agentbus.security.sealing.GroupMember` implement the protocols
+below.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ._encrypted_files import SealedWalk, Sealer
 from ._file_dag import CHUNK, FileWalk, Write
 
 MAGIC = b"agentbus content for a group v1\0"
-"""Begins the block with the keys. The length of the group's name follows, its name, and the keys."""
+"""The start of a key block. It is followed by the length of the group's name, the name, and the keys."""
 
 
 @runtime_checkable
@@ -29,21 +29,21 @@ class GroupSender(Protocol):
     group: str
 
     def seal_content_key(self, key: bytes) -> bytes:
-        """The key, encrypted for each present member. Called in a thread. Raises `Unauthorized`: this is none."""
+        """Encrypt a key for each current member. Called in a thread. Raises `Unauthorized` for a non-member."""
         ...
 
 
 @runtime_checkable
 class KeyOpener(Protocol):
-    """Decrypts keys of content."""
+    """Decrypts content keys."""
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
-        """A key that was encrypted for the group; None if this was no member then. Called in a thread."""
+        """Decrypt a key, or return None if this agent was not a member at the time. Called in a thread."""
         ...
 
 
 Hosted = Callable[[], Iterable[object]]
-"""What may fulfil the protocols: a node's agents, and its identity."""
+"""Returns the objects that may implement the protocols above: a node's agents and its identity."""
 
 
 class KeyBlock(NamedTuple):
@@ -54,11 +54,11 @@ class KeyBlock(NamedTuple):
 
 
 def sealer_for(group: str, hosted: Hosted, new_key: bytes, write: Write) -> Sealer:
-    """Encrypts files for a group, with a new key. Blocks.
+    """Return a `Sealer` that encrypts files for a group with a new key. This call blocks.
 
     Raises:
-        ConfigurationError: no agent here belongs to the group, or it has too many members.
-        Unauthorized: the agent is no member, or has not been told yet.
+        ConfigurationError: No agent of this node belongs to the group, or the group has too many members.
+        Unauthorized: The agent is not a member, or has not received its membership yet.
     """
     sender = next((each for each in hosted() if isinstance(each, GroupSender) and each.group == group), None)
     if sender is None:
@@ -78,18 +78,14 @@ def sealer_for(group: str, hosted: Hosted, new_key: bytes, write: Write) -> Seal
 
 
 class GroupKeyring:
-    """Reads files, encrypted or not, with the keys that this node has.
-
-    Args:
-        hosted: see `Hosted`.
-    """
+    """Opens plain and encrypted files with the group keys of this node, and caches the content keys."""
 
     def __init__(self, hosted: Hosted) -> None:
         self._hosted = hosted
         self._known: dict[Cid, bytes] = {}
 
     def walk(self, file: Cid, get: Callable[[Cid], Buffer]) -> FileWalk | SealedWalk:
-        """Reads a file whose blocks `get` has. Blocks. Raises as `opened`."""
+        """Return a walk over a file whose blocks `get` provides. This call blocks, and raises as `opened` does."""
         if file.codec == RAW:
             return FileWalk(file)
         node = read_node(file, get(file))
@@ -97,14 +93,14 @@ class GroupKeyring:
         return FileWalk(file) if first is None else self.opened(file, node, get(first))
 
     def opened(self, file: Cid, node: DagNode, first: Buffer) -> FileWalk | SealedWalk:
-        """Reads a file that may be encrypted, as `lock_of` says. Blocks.
+        """Return a walk over a file that `lock_of` has found to be possibly encrypted. This call blocks.
 
         Args:
-            node: its root.
-            first: its first block.
+            node: The root node of the file.
+            first: The first block of the file.
 
         Raises:
-            Unauthorized: it is encrypted for a group, and nobody here was a member of it then.
+            Unauthorized: The file is encrypted, and no agent of this node was a member of its group at the time.
         """
         lock = read_lock(first)
         if lock is None:
@@ -126,7 +122,10 @@ class GroupKeyring:
 
 
 def lock_of(node: DagNode) -> Cid | None:
-    """The first block of a file, if it may be a `KeyBlock`: no program starts a longer file with so small a block."""
+    """Return the address of a file's first block if it may be a `KeyBlock`.
+
+    No other program starts a file of several blocks with such a small block.
+    """
     if node.kind != NodeKind.FILE or len(node.links) != 2 or node.data or node.sizes[0] >= CHUNK:
         return None
     first = node.links[0].cid
@@ -134,7 +133,7 @@ def lock_of(node: DagNode) -> Cid | None:
 
 
 def read_lock(block: Buffer) -> KeyBlock | None:
-    """What the first block of a file says; None if the file is not encrypted."""
+    """Decode the first block of a file, or return None if the file is not encrypted."""
     data = bytes(block)
     start = len(MAGIC) + 2
     if not data.startswith(MAGIC) or len(data) < start:

@@ -1,7 +1,7 @@
-"""Keeps the bytes of messages that are larger than the broker takes, and fetches those of others: a `Carrier`.
+"""Carry messages that exceed the broker's size limit through the content store.
 
-A message's content is not pinned, and expires after an hour. Where identities exist, only those may fetch it to whom
-the message went.
+The content of a message is not pinned, and expires after an hour. In a realm with identities, only the recipients of
+the message may fetch it.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from .transfer._codec import ProviderRecord
 KEPT_S = 3600.0
 """Seconds for which a message's content is kept."""
 QUIET_S = 0.5
-"""A node that ends waits until nobody has asked for its content for so long, if it has sent large messages just before.
-Otherwise a program that publishes one and ends would send a reference to nothing."""
+"""After sending large messages, a stopping node waits until no request has arrived for this many seconds. Otherwise a
+program that publishes and exits would leave a reference that nobody can resolve.
+"""
 
 
 class LargeMessageStore:
-    """One node's.
+    """The `Carrier` of a node, which stores outgoing large payloads and fetches incoming ones.
 
     Args:
-        port: the node's own.
-        station: opens the node's side of the content exchange.
-        streams: the realm's, which have the content of durable events.
+        station: Returns the node's content backend, and opens it if necessary.
+        streams: The realm's streams, which hold the payloads of durable events.
     """
 
     def __init__(self, port: Port, station: Callable[[], ContentBackend], streams: DurableStreams) -> None:
@@ -49,13 +49,13 @@ class LargeMessageStore:
         self._tidying: asyncio.Task[None] | None = None
 
     def _readers(self, subject: str) -> tuple[str, ...]:
-        """Who may read a message to that subject: one agent, or one node for an answer. Empty: all members."""
+        """Return the agent or node that may read a message on this subject. An empty result means all members."""
         if self._bus.guard is None:
             return ()
         _, kind, name, *_ = subject.split(".")
         return (name,) if kind in ("to", "in") else ()
 
-    # -- out -------------------------------------------------------------------------------------------------------
+    # -- sending ---------------------------------------------------------------------------------------------------
 
     async def add(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
         """Adds the bytes of a message to the store. Raises `ContentStoreFull`, `ContentFailed`."""
@@ -79,7 +79,7 @@ class LargeMessageStore:
         return store, add(Addition(store, terms), payload, lambda _done, _total: None)
 
     def _expires(self) -> None:
-        """A message's content is in the store now, and is to be removed when it has expired."""
+        """Schedule the removal of a message's content that was just stored."""
         self._kept_s = self._bus.loop.time()
         if self._tidying is None:
             self._tidying = self._bus.loop.create_task(self._tidy_later(), name=f"{self._port.source}: tidy content")
@@ -94,25 +94,25 @@ class LargeMessageStore:
 
     async def tidy(self) -> None:
         """Removes content that has expired."""
-        with suppress(AgentBusError):  # the next one tries again
+        with suppress(AgentBusError):  # The next run tries again.
             store = await asyncio.to_thread(self._station().store)
             await asyncio.to_thread(self._tidy, store)
 
     def _tidy(self, store: BlockStore) -> None:
-        """Removes messages that have expired, also those of which only a part has come."""
+        """Remove expired messages, including partly downloaded ones."""
         now_us = time.time_ns() // 1000
         for tree in store.trees(realm=self._bus.subjects.realm):
-            if not tree.complete and 0 < tree.expires_us <= now_us:  # no transfer lasts so long
+            if not tree.complete and 0 < tree.expires_us <= now_us:  # No transfer takes this long.
                 store.drop(tree.id)
         store.collect(room=0)
 
     def close(self) -> None:
-        """The node ends. Another one that uses the store removes what has expired when it needs room."""
+        """Stop the cleanup. Other nodes that use the store remove expired content when they need room."""
         if self._tidying is not None:
             self._tidying.cancel()
 
     async def given(self, timeout_s: float) -> None:
-        """Returns when nobody seems to fetch what was added lately, or after that time."""
+        """Wait until recently added content no longer seems to be fetched, for at most `timeout_s` seconds."""
         time_s = self._bus.loop.time
         until_s = time_s() + timeout_s
         while self._added_s > float("-inf"):
@@ -125,21 +125,21 @@ class LargeMessageStore:
         """Stores the bytes of a durable event in the realm's stream of content: see `Carrier.keep`."""
         return await self._kept.add(kind, payload, timeout_s, where)
 
-    # -- in --------------------------------------------------------------------------------------------------------
+    # -- receiving -------------------------------------------------------------------------------------------------
 
     async def fetch(self, told: LargeMessage, subject: str) -> bytes:
-        """The bytes of a message that came on that subject: from this node's store, or else from its sender's node.
+        """Return the payload of a message from the local store, or else from the sender's node.
 
         Raises:
-            ContentNotFound: its sender has gone, or does not have it any more.
-            ContentInvalid: they are not what the message said.
-            ContentStoreFull, ContentFailed, NotConnected, Closed.
+            ContentNotFound: The sender has stopped, or no longer has the payload.
+            ContentInvalid: The payload does not match the size in the message.
+            ContentStoreFull, ContentFailed, NotConnected, Closed: The download failed.
         """
         if not told.holder:
             return await self._kept.fetch(told)
-        key = told.root, told.size  # which is checked
+        key = told.root, told.size  # The size is part of the key because each fetch checks it.
         shared = self._fetches.get(key)
-        if shared is None:  # several agents of this node may hear one message
+        if shared is None:  # Several agents of this node may receive the same message.
             work = self._fetch(told, self._readers(subject))
             name = f"{self._port.source}: fetch a {told.type}"
             shared = self._fetches[key] = _SharedFetch(self._bus.loop.create_task(work, name=name))
@@ -161,11 +161,11 @@ class LargeMessageStore:
             return found
         fetch = station.exchange.fetch(root, port=self._port)
         try:
-            await asyncio.sleep(0)  # a holder that is known from the begin would get more time to come back
-            if self._bus.subjects.is_inbox(told.holder):  # else it has to be looked for
+            await asyncio.sleep(0)  # A holder that is known from the start would get a longer time to come back.
+            if self._bus.subjects.is_inbox(told.holder):  # Otherwise the fetch queries for a holder.
                 fetch.found(told.holder, ProviderRecord(root, told.store, readers))
             await fetch.done()
-        except (ContentNotFound, NotConnected):  # its sender has gone, or the broker: the message is lost
+        except (ContentNotFound, NotConnected):  # The sender or the broker is gone, so the message is lost.
             await fetch.close()
             await asyncio.to_thread(self._drop, store, root)
             raise
@@ -178,13 +178,13 @@ class LargeMessageStore:
         return found
 
     def _drop(self, store: BlockStore, root: Cid) -> None:
-        """Removes what has come of a message."""
+        """Remove a partly downloaded message."""
         for tree in store.trees(root=root, realm=self._bus.subjects.realm):
             if tree.expires_us and not tree.complete:
                 store.drop(tree.id)
 
     def _read(self, store: BlockStore, root: Cid, size: int, readers: tuple[str, ...]) -> bytes | None:
-        """The bytes if the store has all of them; else begins the tree that they will belong to."""
+        """Return the payload if it is complete in the store. Otherwise start a tree for it, and return None."""
         realm = self._bus.subjects.realm
         trees = list(store.trees(root=root, realm=realm))
         if not any(tree.complete for tree in trees):
@@ -206,7 +206,7 @@ class LargeMessageStore:
 
 
 class _SharedFetch:
-    """A transfer that several wait for."""
+    """A download that several receivers wait for."""
 
     def __init__(self, task: asyncio.Task[bytes]) -> None:
         self.task = task

@@ -1,4 +1,4 @@
-"""A node's door for content. It imports and opens little until content is used here, or others ask for it."""
+"""Open a node's content backend only when content is used locally or requested by another node."""
 
 from __future__ import annotations
 
@@ -16,22 +16,21 @@ from ._service import Content
 from ._settings import REPLICATED, content_folder
 
 QUERY = "agentbus.wire.v1.ContentQuery"
-"""The type of the question who has some content."""
+"""The message type that asks which nodes have some content."""
 COPIES = "agentbus.wire.v1.CopiesQuery"
-"""The type of the question which stores are there to keep copies."""
+"""The message type that asks which stores can keep replicas."""
 
 REPLICAS_S = 5.0
-"""Seconds after its start at which a node looks whether there is content of which it has to keep several copies."""
+"""Seconds after its start at which a node checks whether its store has replicated content."""
 
 
 class LazyContentService:
-    """One node's.
+    """Creates the `ContentBackend` on demand, so that a node without content opens no store.
 
     Args:
-        bus, port: the node's.
-        folder: of its store; None for the user's.
-        hosted: the node's agents and identity, which may have keys of groups.
-        answers: whether it may hear who asks for content. Enrollers and observers may not.
+        folder: The folder of the store, or None for the user's default store.
+        hosted: Returns the node's agents and identity, which may hold group keys.
+        answers: Whether the node may subscribe to content queries. Enrollers and observers may not.
     """
 
     def __init__(
@@ -46,7 +45,7 @@ class LazyContentService:
         heard = ((QUERY, self._asked), (COPIES, self._counted)) if answers else ()
         self._questions = [bus.listen(bus.subjects.all(name), listener, name) for name, listener in heard]
         self._timer: TimerHandle | None = None
-        if answers and not bus.transport.url.startswith("memory:"):  # all nodes are in this process then
+        if answers and not bus.transport.url.startswith("memory:"):  # With memory://, all nodes are in this process.
             self._timer = bus.loop.call_later(REPLICAS_S, self.look_after_copies)
 
     @property
@@ -55,21 +54,21 @@ class LazyContentService:
         return self._station is not None
 
     def content(self, port: Port) -> Content:
-        """The content as the owner of a port sees it."""
+        """Return the `Content` API for the owner of a port."""
         return Content(self.station(), port)
 
     def station(self) -> ContentBackend:
-        """The node's store and exchange, made at the first call. Raises `Closed` in a forked process."""
+        """Return the backend, and create it on the first call. Raises `Closed` in a forked process."""
         if os.getpid() != self._process:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         if self._station is None:
             self._station = ContentBackend(self._bus, self._port, self._folder, self._hosted)
             for questions in self._questions:
-                questions.unsubscribe()  # it listens itself
+                questions.unsubscribe()  # The backend has its own subscriptions.
         return self._station
 
     def look_after_copies(self) -> None:
-        """Opens the store if there is content in it of which there are to be several copies."""
+        """Open the store if it contains replicated content."""
         if ((self._folder or content_folder()) / REPLICATED).exists():
             self.station()
 
@@ -78,10 +77,10 @@ class LazyContentService:
             self.station().exchange.asked(inbound)
 
     def _counted(self, inbound: Inbound) -> None:
-        self.station().replicas.heard(inbound)  # a store that has had nothing yet can keep copies, too
+        self.station().replicas.heard(inbound)  # A store that is still empty can keep replicas, too.
 
     async def close(self) -> None:
-        """Ends downloads, and answers no more."""
+        """Stop all downloads, and stop answering queries."""
         if self._timer is not None:
             self._timer.cancel()
         for questions in self._questions:

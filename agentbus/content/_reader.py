@@ -19,18 +19,13 @@ WINDOW = 32 << 20
 
 
 class Reader:
-    """The bytes of one file. Made by ``content.open``. Use it from one task at a time.
+    """A reader for one file, returned by ``content.open``. Use it from one task at a time.
 
-    Only the blocks that are read are fetched. After 4 MiB in a row, the reader fetches ahead by a quarter of what was
-    read in a row. ``read()`` and ``async for`` from the start of the file download all of it in the background.
-    After a call has failed or was cancelled, the position is unchanged, and the call can be repeated.
+    Only the blocks that are read are fetched. After 4 MiB of sequential reading, the reader fetches ahead by a quarter
+    of the bytes read in sequence. ``read()`` and ``async for`` from the start of the file download the whole file in
+    the background.
 
-    Args:
-        walk: reads the file, which may be encrypted.
-        have: returns a block that the store has, or None. Called in a thread.
-        fetch: gets a block from another node.
-        prefetch: starts to fetch blocks, each given with its size.
-        fetch_all: starts to fetch the whole file.
+    If a call fails or is cancelled, the position is unchanged, and the call can be repeated.
     """
 
     def __init__(
@@ -53,7 +48,7 @@ class Reader:
         self._interrupted: asyncio.Future[bytes] | None = None  # the work of a `_more` that has not returned
 
     async def size(self) -> int:
-        """Bytes of the whole file."""
+        """Return the size of the file in bytes."""
         await self._resume()
         if self._walk.size is None:
             self._rest += await self._more(0)
@@ -89,12 +84,14 @@ class Reader:
         return position
 
     async def read(self, n: int = -1) -> bytes:
-        """The next `n` bytes, or all that are left if `n` is negative; fewer at the end, and then ``b""``.
+        """Read `n` bytes, or the rest of the file if `n` is negative.
+
+        The result is shorter at the end of the file, and ``b""`` after it.
 
         Raises:
-            ContentNotFound: no node that is there has the next block.
-            ContentInvalid: it is no file.
-            ContentStoreFull: the store has no room for the blocks.
+            ContentNotFound: No reachable node has the next block.
+            ContentInvalid: The content is not a file.
+            ContentStoreFull: The store has no room for the blocks.
         """
         await self._resume()
         while (n < 0 or len(self._rest) < n) and self._walk.wanted is not None:
@@ -105,7 +102,7 @@ class Reader:
         return data
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        """What is left, in pieces of the size that they come in."""
+        """Yield the rest of the file in chunks, as they become available."""
         await self._resume()
         while self._rest or self._walk.wanted is not None:
             if self._rest:
@@ -146,7 +143,7 @@ class Reader:
         return data
 
     def _kept(self, needed: int) -> bytes:
-        """What the store has of the next bytes, and at least one block if it has that. Runs in a thread."""
+        """Read the next bytes that are in the store, at least one block if possible. Runs in a thread."""
         parts: list[bytes] = []
         size = 0
         while (size < needed or not parts) and (wanted := self._walk.wanted) is not None:

@@ -1,8 +1,8 @@
-"""Writes content from the store to files and folders.
+"""Write content from the store to files and folders.
 
-The content is compared with what is at the target, and only the differences are written (see `_staging`). A folder that
-exists is never replaced, so it keeps its permissions, and may be a mount point or the target of a link. Nothing is
-written outside of the target, whatever the names and links in the content say.
+The content is compared with the target, and only the differences are written (see `_staging`). An existing folder is
+never replaced, so it keeps its permissions, and may be a mount point or the target of a link. Nothing is written
+outside the target, whatever names and links the content has.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ Walk = Callable[[Cid], FileWalk | SealedWalk]
 MakeRoom = Callable[[Path, int], object]
 """Frees space, if it can, for a number of bytes in a folder."""
 LARGE = 1 << 20
-"""Bytes of a file for which room is made even if it would fit."""
+"""The file size in bytes from which room is made even if the file would fit."""
 DEEPEST = 512
-"""Folders in one another."""
+"""The maximum nesting depth of folders."""
 FOLDERS = frozenset({NodeKind.FOLDER, NodeKind.SHARD})
 STORE_ENTRY = re.compile(r"index\.db(-\w+)?|segments|manifests|leases|downloads|generation|reserve|lock|repair")
 """The names that a store uses in its folder."""
@@ -205,7 +205,7 @@ def check_target(path: Path, store: Path, *, replace: bool = False) -> None:
 
 def _same_place(one: Path, other: Path) -> bool:
     try:
-        return one.samefile(other)  # also through a bind mount, or with other capitals
+        return one.samefile(other)  # This also works through bind mounts and on disks that ignore case.
     except OSError:
         return one == other
 

@@ -1,4 +1,4 @@
-"""`node.content` and `ctx.content`: data of any size, named by its address."""
+"""The public content API, available as `node.content` and `ctx.content`."""
 
 from __future__ import annotations
 
@@ -27,19 +27,16 @@ from .store import RECOVERED, BlockStore, Tree, Verification
 from .store._removal import roots_of
 
 Progress = Callable[[int, int], None]
-"""Called in the event loop with the bytes that are done, and with all of them; 0 as long as that is unknown."""
+"""Called in the event loop with the bytes done and the total bytes. The total is 0 while it is unknown."""
 REPAIRS = 16
 """Damaged items that are fetched at once."""
 
 
 class Content:
-    """Keeps data of any size, and gets it from other nodes. All nodes of a user on one machine share one store.
+    """Stores data of any size by its address, and fetches it from other nodes.
 
-    Where an address is expected, ``CID/NAME/NAME`` names a file in a folder.
-
-    Args:
-        station: the node's.
-        port: in whose name data is fetched.
+    Use ``node.content`` or ``ctx.content``. All nodes of a user on one machine share one store. Wherever an address is
+    expected, ``CID/NAME/NAME`` names a file in a folder.
     """
 
     __slots__ = ("_port", "_station")
@@ -65,36 +62,38 @@ class Content:
         wait_s: float | None = None,
         progress: Progress | None = None,
     ) -> str:
-        """Adds data and returns its address. It is kept until `unpin` or `remove`.
+        """Add data and return its address. The data is kept until `unpin` or `remove`.
 
-        Everything that is left out of a folder is logged as a warning. Adding content again repairs its damaged blocks,
-        and never takes access away: a warning names those who can still read it.
+        Everything that is left out of a folder is logged as a warning. Adding content again repairs its damaged blocks.
+        It never takes access away, and a warning names the readers that remain.
 
         Args:
-            source: the path of a file or folder, the bytes themselves, or a stream of them.
-            readers: the agents that may fetch it, and roles, as ``role:operator``; by default all members of the realm.
-            group: encrypts it for the present members of a group, of which an agent of this node is one
-                (`agentbus.security.sealing.GroupMember`). Names in a folder, and sizes, stay visible.
-            public: whether ``agentbus content serve`` gives it to anybody.
-            replicas: how many stores are to have it. `wait_for_replicas` waits for the copies.
-            made_from: the addresses of its inputs. A statement of them, the program, this agent and the time goes with
-                the content, signed by the node's identity: ``agentbus content why`` shows it.
-            hidden: whether files and folders whose names start with a dot are added.
-            links: what to do with symbolic links that lead out of a folder. ``"auto"`` follows those of the Hugging
+            source: The path of a file or folder, bytes, or a stream of bytes.
+            readers: The agents and roles (such as ``role:operator``) that may fetch the content. By default, all
+                members of the realm may fetch it.
+            group: Encrypt the content for the current members of this group. An agent of this node must be a member
+                (`agentbus.security.sealing.GroupMember`). File names and sizes stay visible.
+            public: Whether ``agentbus content serve`` serves the content to anybody.
+            replicas: The number of stores that should keep the content. `wait_for_replicas` waits for the copies.
+            made_from: The addresses of the inputs. The content then gets a provenance statement with the inputs, the
+                program, the agent and the time, signed by the node's identity. ``agentbus content why`` shows it.
+            hidden: Whether files and folders whose names start with a dot are added.
+            links: What to do with symbolic links that lead out of a folder. ``"auto"`` follows the links of the Hugging
                 Face cache and leaves out the others, ``"follow"`` follows all, and ``"keep"`` stores them as links.
-            only_hash: compute the address, and add nothing.
-            wait_s: wait up to this many seconds for the copies that `replicas` asks for.
-            progress: see `Progress`.
+            only_hash: Compute the address, and add nothing.
+            wait_s: Wait up to this many seconds for the copies that `replicas` asks for.
+            progress: Called with the bytes done and the total bytes. The total is 0 while it is unknown.
 
         Raises:
-            ContentNotFound: an input is named by a path that leads nowhere.
-            ConfigurationError: the arguments do not fit one another, or no agent here belongs to the group.
-            Unauthorized: the agent that belongs to the group has no key: see `GroupMember.seal`.
-            ContentStoreFull: no room is left.
-            ContentInvalid: an input is no address; or something in a folder is neither file, folder nor link.
-            ContentFailed: a file changed while it was read.
-            DeadlineExceeded: the content was added, but has too few copies after `wait_s`.
-            OSError: it can't be read.
+            ContentNotFound: The path of an input does not exist.
+            ConfigurationError: The arguments conflict, or no agent of this node belongs to the group.
+            Unauthorized: The group's agent has no key. See `GroupMember.seal`.
+            ContentStoreFull: The store has no room.
+            ContentInvalid: An input is not an address, or a folder contains something other than files, folders and
+                links.
+            ContentFailed: A file changed while it was read.
+            DeadlineExceeded: The content was added, but has too few copies after `wait_s`.
+            OSError: The source cannot be read.
         """
         if isinstance(source, str):
             raise ConfigurationError(f"put({source[:40]!r}): write Path(...) for a file, .encode() for the text itself")
@@ -162,13 +161,13 @@ class Content:
         )
 
     def _told(self, progress: Progress | None) -> Progress:
-        """The same, for another thread."""
+        """Wrap a progress callback so that another thread can call it."""
         if progress is None:
             return lambda _done, _total: None
         loop = self._port.bus.loop
 
         def tell(done: int, total: int) -> None:
-            with suppress(RuntimeError):  # the loop has ended: nobody waits
+            with suppress(RuntimeError):  # The event loop is closed.
                 loop.call_soon_threadsafe(progress, done, total)
 
         return tell
@@ -177,12 +176,13 @@ class Content:
 
     @asynccontextmanager
     async def open(self, cid: str) -> AsyncGenerator[Reader]:
-        """Opens a file for reading and seeking. Its blocks are fetched as they are read.
+        """Open a file for reading and seeking. Its blocks are fetched as they are read.
 
         Raises:
-            ContentNotFound: no node that is there has it, or gives it to this agent.
-            ContentInvalid: no address, or a folder.
-            Unauthorized: it is encrypted for a group, and nobody on this node was a member when it was added.
+            ContentNotFound: No reachable node has the content and allows this agent to read it.
+            ContentInvalid: `cid` is not an address, or names a folder.
+            Unauthorized: The content is encrypted for a group, and no agent of this node was a member when it was
+                added.
         """
         async with self._getting(cid) as (got, root):
             reader = Reader(await got.walk(root), got.kept, got.block, prefetch=got.prefetch, fetch_all=got.start_whole)
@@ -192,13 +192,13 @@ class Content:
                     await got.whole()
 
     async def save(self, cid: str, path: Path, *, replace: bool = False, progress: Progress | None = None) -> None:
-        """Writes a file or folder. Saving what is already there succeeds.
+        """Write a file or folder to disk. Saving content that is already at the path succeeds.
 
-        A file replaces a file once the new one is whole. A folder needs a new or empty folder.
+        An existing file is replaced once the new file is complete. A folder needs a new or empty folder.
 
         Args:
-            replace: make the path equal to the content, and delete whatever else is in it.
-            progress: see `Progress`.
+            replace: Make the path equal to the content, and delete everything else in it.
+            progress: Called with the bytes done and the total bytes, as in `put`.
 
         Raises:
             ContentNotFound, ContentInvalid, Unauthorized: as for `open`.
@@ -209,7 +209,7 @@ class Content:
         """
         await asyncio.to_thread(check_target, Path(path), self._station.folder, replace=replace)
         async with self._getting(cid, progress) as (got, root):
-            await got.walk(root)  # who can't decrypt a file need not fetch it
+            await got.walk(root)  # Fail before the download if the file cannot be decrypted.
             await got.whole()
             store = await asyncio.to_thread(self._station.store)
             get = partial(_there, store, root)
@@ -217,10 +217,10 @@ class Content:
             await save_in_thread(root, Path(path), get, walk, replace=replace, make_room=store.make_room_for)
 
     async def fetch(self, cid: str, *, progress: Progress | None = None) -> str:
-        """Brings a file or folder into this store. The copy may be removed when room is needed.
+        """Download a file or folder into this store. The copy may be evicted when room is needed.
 
         Returns:
-            Its own address, which `cid` may also name by a path in a folder.
+            The address of the file or folder itself, even if `cid` names it by a path.
 
         Raises:
             ContentNotFound, ContentInvalid: as for `open`.
@@ -231,7 +231,7 @@ class Content:
         return str(root)
 
     async def ls(self, cid: str) -> Sequence[Entry]:
-        """The entries of a folder, by name. Raises as `open`."""
+        """Return the entries of a folder, sorted by name. Raises the same errors as `open`."""
         async with self._getting(cid) as (got, root):
             return await entries(root, got.block)
 
@@ -239,7 +239,7 @@ class Content:
     async def _getting(self, text: str, progress: Progress | None = None) -> AsyncGenerator[tuple[BlockLoader, Cid]]:
         root, names = parse_path(text)
         async with AsyncExitStack() as stack:
-            if names:  # nothing else of the folder is needed
+            if names:  # Fetch only the folder blocks on the path.
                 await stack.enter_async_context(leased(self._station, root))
                 async with aclosing(BlockLoader(self._station, self._port, root, None)) as folder:
                     root = await inner(root, names, folder.block)
@@ -257,17 +257,17 @@ class Content:
                 pass
         return root
 
-    # -- keeping ---------------------------------------------------------------------------------------------------
+    # -- pinning, removal and repair -------------------------------------------------------------------------------
 
     async def pin(self, cid: str, *, progress: Progress | None = None) -> None:
-        """Keeps content until `unpin`; fetches it first if it is not here. Raises as `fetch`."""
+        """Keep content until `unpin`, and fetch it first if necessary. Raises the same errors as `fetch`."""
         async with self._getting(cid, progress) as (got, root):
             await got.whole()
             store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
             await asyncio.to_thread(pin, store, root, realm)
 
     async def unpin(self, cid: str) -> None:
-        """Lets content be removed when room is needed, or by ``agentbus content gc``. Raises `ContentNotFound`."""
+        """Allow eviction and ``agentbus content gc`` to remove the content. Raises `ContentNotFound`."""
         store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
         if not await asyncio.to_thread(store.unpin, Cid.parse(cid), realm):
             raise ContentNotFound(f"{cid} is not in this store: `agentbus content ls` shows what is")
@@ -324,14 +324,14 @@ class Content:
         return list(dict.fromkeys(str(tree.root) for tree in await asyncio.to_thread(store.damaged)))
 
     async def wait_for_replicas(self, cid: str, *, timeout_s: float = 60.0, progress: Progress | None = None) -> None:
-        """Returns when as many stores have some content as `put` was told by ``replicas``.
+        """Wait until the content has as many copies as ``put(replicas=...)`` asked for.
 
         Args:
-            progress: called with the number of stores that have it, and of those that are to have it.
+            progress: Called with the current and the wanted number of copies.
 
         Raises:
-            DeadlineExceeded: fewer have it after that time. Copies are still made.
-            ContentNotFound: it was not added to this store with ``replicas=2`` or more.
+            DeadlineExceeded: There are too few copies after `timeout_s`. Replication continues.
+            ContentNotFound: The content was not added to this store with ``replicas=2`` or more.
         """
         root, replicas = Cid.parse(cid), self._station.replicas
         try:
@@ -346,7 +346,7 @@ class Content:
 
 
 def _addresses(made_from: Sequence[str]) -> Sequence[str]:
-    """The inputs, all of them addresses. Raises `ContentInvalid`, `ConfigurationError`."""
+    """Check that all inputs are addresses, and return them. Raises `ContentInvalid` or `ConfigurationError`."""
     found = (made_from,) if isinstance(made_from, str) else tuple(made_from)
     for cid in found:
         if not isinstance(cid, str):  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -356,7 +356,7 @@ def _addresses(made_from: Sequence[str]) -> Sequence[str]:
 
 
 def _there(store: BlockStore, root: Cid, cid: Cid) -> bytes:
-    """A block of some content that was fetched. Blocks."""
+    """Return a block of content that was fetched, or raise `ContentNotFound`. This call blocks."""
     block = store.get(cid)
     if block is None:
         raise ContentNotFound(

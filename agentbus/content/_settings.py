@@ -1,4 +1,4 @@
-"""Where this user's content is, and how much there may be."""
+"""The location and the size limit of the user's content store."""
 
 from __future__ import annotations
 
@@ -14,22 +14,20 @@ from ..transports.embedded._config import state_home
 FOLDER = "AGENTBUS_CONTENT"
 LIMIT = "AGENTBUS_CONTENT_LIMIT"
 REPLICATED = "replicated"
-"""A file in the folder of a store: there are to be several copies of something in it, so each node looks after them."""
+"""The name of a marker file in a store with replicated content. Nodes that find it start replication."""
 _SIZE = re.compile(r"([0-9]+(?:[.,][0-9]+)?)\s*(?:([kmgt]?)(i?)b?)?", re.IGNORECASE | re.ASCII)
 _POWERS = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
 
 
 def content_folder(environment: Mapping[str, str] = os.environ) -> Path:
-    """The folder of this user's store: AGENTBUS_CONTENT, else ``content`` in AGENTBUS_HOME. Raises
-    `ConfigurationError`."""
+    """Return AGENTBUS_CONTENT, or else ``content`` in AGENTBUS_HOME. Raises `ConfigurationError`."""
     if chosen := environment.get(FOLDER):
         return Path(chosen).expanduser().absolute()
     return state_home(environment) / "content"
 
 
 def content_limit(folder: Path, environment: Mapping[str, str] = os.environ) -> int:
-    """The most bytes that the store may have: AGENTBUS_CONTENT_LIMIT, else half of the disk. Raises
-    `ConfigurationError`."""
+    """Return AGENTBUS_CONTENT_LIMIT in bytes, or else half of the disk. Raises `ConfigurationError`."""
     if text := environment.get(LIMIT, "").strip():
         return size_of(text, LIMIT)
     there = next(path for path in (folder, *folder.parents) if path.exists())
@@ -37,7 +35,7 @@ def content_limit(folder: Path, environment: Mapping[str, str] = os.environ) -> 
 
 
 def size_of(text: str, what: str) -> int:
-    """The bytes that a text like ``20 GiB``, ``500MB`` or ``1.5g`` says. Raises `ConfigurationError`."""
+    """Parse a size such as ``20 GiB``, ``500MB`` or ``1.5g`` into bytes. Raises `ConfigurationError`."""
     found = _SIZE.fullmatch(text.strip())
     if found is None:
         raise ConfigurationError(f"{what}={text!r} is no size: write 20GiB, 500MB or a number of bytes")

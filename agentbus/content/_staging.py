@@ -43,7 +43,8 @@ class Staging:
     """The changes to one target, for a ``with`` block. Without `commit`, the target stays as it was."""
 
     def __init__(self) -> None:
-        self._token = secrets.token_hex(4)  # one for all, so names that a disk cannot tell apart collide early
+        # All files share the token, so names that the disk treats as equal collide early.
+        self._token = secrets.token_hex(4)
         self._renames: deque[tuple[Path, Path]] = deque()
         self._trash: list[Path] = []
         self._unwanted: list[Path] = []
@@ -287,7 +288,12 @@ def _sync(paths: Sequence[Path]) -> None:
 
 
 class _SigtermHandler:
-    """The handler, and the writers that it stops."""
+    """Delays the default action of SIGTERM until partial files are removed.
+
+    By default SIGTERM ends a Python process at once, and no ``finally`` block runs. While files are written, this
+    handler records the signal instead. The writers stop and clean up, and the last one raises the signal again, so the
+    process ends with the usual status. A program that has its own handler is not affected.
+    """
 
     def __init__(self) -> None:
         self.process = os.getpid()

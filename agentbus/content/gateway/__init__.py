@@ -1,9 +1,9 @@
-"""A trustless gateway of IPFS: gives public content to everybody who asks over HTTP, and nothing else to anybody.
+"""A trustless IPFS gateway, which serves public content over HTTP.
 
-`asked` reads a request, `blocks` finds the blocks that answer it, and `answers` makes the answer of them. `connections`
-and `server` speak HTTP, with aiohttp.
+`_request` parses a request, `_path_resolution` finds its blocks, and `_response` builds the response. `_server` runs
+the HTTP server with aiohttp.
 
-Needs the extra ``web``: ``pip install 'agentbus-network[web]'``.
+It needs the extra ``web``: ``pip install 'agentbus-network[web]'``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Which blocks answer a request: those of the folders on its path, then those of what the path leads to.
+"""Select the blocks of a response: first the folders on the requested path, then the content at its end.
 
-All of this blocks: the server calls it in a thread.
+All functions block, so the server calls them in a thread.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from ..store import BlockStore
 from ._request import GatewayRefusal, GatewayRequest, Scope
 
 MOST_LEFT = 1 << 18
-"""Blocks that may wait to be sent. Agentbus's own folders and files have some thousands for each level."""
+"""The maximum number of blocks that wait to be sent. Content from agentbus has a few thousand per level."""
 MOST_IN_MEMORY = 1 << 16
-"""Blocks that an answer remembers without a file: 10 MB."""
+"""The number of visited blocks that a response tracks in memory (10 MB), before it uses a file."""
 
 
 class PublicBlocks:
-    """The blocks of a realm that everybody may read: those that a complete public tree holds."""
+    """Read access to the blocks of a realm that belong to a complete public tree."""
 
     def __init__(self, store: BlockStore, realm: str) -> None:
         self._store, self._realm = store, realm
 
     def get(self, cid: Cid) -> bytes | None:
-        """A block; None if it is not there, not public or expired, which a client can't tell apart."""
+        """Return a block, or None if it is missing, private or expired. Clients cannot distinguish these cases."""
         if any(tree.public and tree.complete for tree in holding(self._store, cid, self._realm)):
             return self._store.get(cid)
         return None
@@ -42,33 +42,33 @@ class PublicBlocks:
         return self._store.reading(cid)
 
     def root(self, cid: Cid) -> bytes:
-        """The block that a client names. Raises `GatewayRefusal` if it can't be had."""
+        """Return the block that a client requested, or raise `GatewayRefusal`."""
         if (block := self.get(cid)) is None:
             raise GatewayRefusal(404, f"no public content {cid} is here: its owner can add it with public=True")
         return block
 
     def need(self, cid: Cid) -> bytes:
-        """A block that another one links to. Raises `ContentInvalid` if it can't be had."""
+        """Return a linked block, or raise `ContentInvalid`."""
         if (block := self.get(cid)) is None:
             raise ContentInvalid(f"block {cid} is missing or not public: add its content again, with public=True")
         return block
 
 
 class ResolvedPath(NamedTuple):
-    """What a request's path leads to."""
+    """The result of resolving the path of a request."""
 
     passed: tuple[Cid, ...]
-    """Blocks of the folders on the way, which prove that it does."""
+    """The folder blocks along the path, with which the client verifies the result."""
     last: Cid
     span: range | None = None
-    """The bytes of a file that are wanted; None for all of it, or if it is no file."""
+    """The requested byte range of a file, or None for the whole file and for other content."""
 
 
 def find(blocks: PublicBlocks, root: Cid, asked: GatewayRequest) -> ResolvedPath:
-    """Follows the path of a request.
+    """Resolve the path of a request.
 
     Raises:
-        Declined: nothing public is there, or none of the bytes that are asked for.
+        GatewayRefusal: The path has no public content, or the byte range lies outside the file.
     """
     blocks.root(root)
     passed: list[Cid] = []
@@ -94,7 +94,7 @@ def _entry(blocks: PublicBlocks, folder: Cid, name: str, passed: list[Cid]) -> C
 
 
 def _span(blocks: PublicBlocks, cid: Cid, first: int, last: int | None) -> range | None:
-    """The bytes from `first` to `last` that a file has; None if they are all, or it is no file."""
+    """Clip a byte range to a file. Return None if the range covers the whole file, or if this is not a file."""
     node = _node(cid, blocks.need(cid))
     if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
         return None
@@ -117,10 +117,10 @@ def _node(cid: Cid, block: bytes) -> DagNode:
 
 
 def walk(blocks: PublicBlocks, found: ResolvedPath, scope: Scope, *, dups: bool) -> Iterator[tuple[Cid, bytes]]:
-    """The blocks of an answer, parents before children and in the order of their links.
+    """Yield the blocks of a response, parents before children and in link order.
 
-    Without `dups`, each block comes once for each CID version in which it is linked. A subtree that was seen whole is
-    then not entered again, so that a file of a terabyte of zeros is as quickly read as it is sent.
+    Without `dups`, each block is yielded once for each CID version in which it is linked. A subtree that was already
+    sent completely is skipped, so a terabyte of zeros takes as little time to read as to send.
 
     Raises:
         ContentInvalid: a block is missing, not public or damaged.
@@ -146,12 +146,12 @@ def walk(blocks: PublicBlocks, found: ResolvedPath, scope: Scope, *, dups: bool)
 
 
 def _below(node: DagNode, span: range | None, *, whole: bool) -> list[tuple[Cid, range | None]]:
-    """The links of a node that an answer follows, each with the bytes that are wanted below it."""
+    """Return the links to follow from a node, each with the byte range that is wanted below it."""
     if whole:
         return [(link.cid, None) for link in node.links]
     if (
         node.kind == NodeKind.SHARD
-    ):  # the list of a large folder is in several blocks, whose links have a place for a name
+    ):  # A large folder is listed in several shards. Links to shards have only a slot number as their name.
         digits = len(f"{node.fanout - 1:X}")
         return [(link.cid, None) for link in node.links if len(link.name) == digits]
     if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
@@ -169,15 +169,14 @@ def _below(node: DagNode, span: range | None, *, whole: bool) -> list[tuple[Cid,
 
 
 class _VisitedBlocks:
-    """Which blocks were met: the first ones in memory, all others in a temporary file. So an answer may have any
-    length."""
+    """A set of visited blocks that spills into a temporary file, so that a response can have any length."""
 
     def __init__(self) -> None:
         self._some: set[bytes] = set()
         self._more: Connection | None = None
 
     def first(self, cid: Cid, what: str) -> bool:
-        """Notes what happened to a block. Returns False if that had been noted."""
+        """Record that a block was sent or entered. Return False if that was already recorded."""
         key = cid.as_written() + what.encode()
         if key in self._some:
             return False
@@ -194,7 +193,7 @@ class _VisitedBlocks:
 
 
 def _temporary() -> Connection:
-    made = sqlite3.connect("", check_same_thread=False)  # a file without a name, which goes when this is closed
+    made = sqlite3.connect("", check_same_thread=False)  # A temporary database, which is deleted on close.
     made.execute("PRAGMA journal_mode = OFF")
     made.execute("CREATE TABLE noted (block BLOB PRIMARY KEY) WITHOUT ROWID")
     return made

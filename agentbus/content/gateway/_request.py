@@ -16,18 +16,18 @@ from ...errors import ContentInvalid
 from .._cid import Cid, shown
 
 PROBE = "bafkqaaa"
-"""The address of nothing at all, which clients ask for to learn whether this is a gateway."""
+"""The address of empty content, which clients request to detect a gateway."""
 RAW_TYPE, CAR_TYPE = "application/vnd.ipld.raw", "application/vnd.ipld.car"
 TYPES = {RAW_TYPE: "raw", CAR_TYPE: "car"}
 WANTED = "ask for blocks with ?format=raw, or for all blocks of a file or folder with ?format=car"
 VARIANTS = {"version": ("1",), "order": ("dfs", "unk"), "dups": ("y", "n")}
-"""The parameters of a CAR, and the values that can be had."""
+"""The parameters of a CAR response, with their supported values."""
 
 Scope = Literal["block", "entity", "all"]
 
 
 class GatewayRefusal(Exception):
-    """A request that gets no content: the status of HTTP, and why."""
+    """A refused request, with its HTTP status and the reason."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -36,17 +36,18 @@ class GatewayRefusal(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayRequest:
-    """A request for content.
+    """A parsed request for content.
 
     Attributes:
-        root: None for `PROBE`.
-        path: names of entries, from folder to folder.
-        car: a CAR; else one block.
-        scope: which blocks of a CAR, after those of the path: one, those of a file or of a folder's list, or all.
-        span: the first and the last byte that is wanted of a file. Negative ones count from the end; None is the last.
-        dups: whether a block comes each time that it is linked to, or once.
-        filename: under which the answer is to be saved; empty for the address.
-        location: where this very answer is without an `Accept` header; empty if that is the address asked for.
+        root: The requested address, or None for `PROBE`.
+        path: The entry names below the root.
+        car: Whether the response is a CAR file instead of a single block.
+        scope: Which blocks follow those of the path: one block, one file or folder listing, or all.
+        span: The first and last requested byte of a file. Negative values count from the end, and None is the last
+            byte.
+        dups: Whether a block is repeated for each link to it.
+        filename: The file name for the download. If empty, the address is used.
+        location: The URL of the same response without an `Accept` header, or empty if that URL was requested.
     """
 
     root: Cid | None
@@ -60,13 +61,14 @@ class GatewayRequest:
 
 
 def read_request(target: str, accept: str = "") -> GatewayRequest:
-    """Reads the target of a request, as it stands in its first line, and its `Accept` header.
+    """Parse the target from a request line, together with the `Accept` header.
 
     Raises:
-        Declined: it is no address of content, or asks for what this gateway does not give.
+        GatewayRefusal: The target is not a content address, or the requested format is not supported.
     """
     try:
-        url = urlsplit(quote(target, safe=printable, errors="surrogateescape"))  # some clients leave that to others
+        # Some clients do not percent-encode the target.
+        url = urlsplit(quote(target, safe=printable, errors="surrogateescape"))
         query = {name: values[0] for name, values in parse_qs(url.query, max_num_fields=32).items()}
     except ValueError:
         raise GatewayRefusal(
@@ -100,7 +102,7 @@ def read_request(target: str, accept: str = "") -> GatewayRequest:
 
 
 def _content_path(raw: str) -> tuple[Cid | None, tuple[str, ...]]:
-    """The address and the names in a URL's path. These are decoded one by one: a name may have ``%2F`` in it."""
+    """Split a URL path into the address and the names. Names are decoded separately, as they may contain ``%2F``."""
     space, _, rest = raw.lstrip("/").partition("/")
     if space != "ipfs" or not rest.strip("/"):
         raise GatewayRefusal(404, f"nothing is at {shown(unquote(raw))}: content is at /ipfs/CID, and {WANTED}")
@@ -121,7 +123,7 @@ def _content_path(raw: str) -> tuple[Cid | None, tuple[str, ...]]:
 
 
 def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
-    """``raw`` or ``car``, and the parameters of the latter. The URL's word goes before the header's."""
+    """Return the format (``raw`` or ``car``) and the CAR parameters. The URL takes precedence over the header."""
     offers = _offers(accept)
     if named:
         if named not in TYPES.values():
@@ -138,7 +140,7 @@ def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
 
 
 def _offers(accept: str) -> list[tuple[str, dict[str, str]]]:
-    """The types that a client takes, the most welcome first, with those parameters that a CAR has."""
+    """Return the media types that a client accepts, in order of preference, with their CAR parameters."""
     found: list[tuple[float, str, dict[str, str]]] = []
     for offer in filter(None, (part.strip() for part in accept.lower().split(","))):
         kind, *rest = [part.strip() for part in offer.split(";")]
@@ -150,7 +152,7 @@ def _offers(accept: str) -> list[tuple[str, dict[str, str]]]:
 
 
 def _scope(query: Mapping[str, str]) -> Scope:
-    """A range of bytes is one of a file, whatever else is asked for."""
+    """Return the DAG scope. A byte range always implies ``entity``."""
     if "entity-bytes" in query:
         return "entity"
     match query.get("dag-scope", "all"):

@@ -1,4 +1,4 @@
-"""The answer to a request: its headers, and its body piece by piece."""
+"""Build the headers and the streaming body of a gateway response."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from ._path_resolution import PublicBlocks, ResolvedPath, find, walk
 from ._request import CAR_TYPE, PROBE, RAW_TYPE, GatewayRequest
 
 PIECE = 1 << 18
-"""Bytes that are read at a time, if the blocks are smaller."""
+"""Small blocks are joined into chunks of this many bytes."""
 FOREVER = "public, max-age=29030400, immutable"
-"""What is at an address never changes."""
+"""The content at an address never changes, so it may be cached indefinitely."""
 NOTHING = b"\xa2\x65roots\x81\xd8\x2a\x45\x00\x01\x55\x00\x00\x67version\x01"
-"""The header of a CAR whose root is `PROBE`, in CBOR: an address without a hash, which `Cid` does not read."""
+"""The CBOR header of a CAR file whose root is `PROBE`. `Cid` cannot represent that address, which has no hash."""
 
 
 @dataclass(frozen=True, slots=True)
 class GatewayResponse:
-    """What a request gets.
+    """The response to a request.
 
     Attributes:
-        etag: names these very bytes.
-        size: of the body; None if nobody knows before it is read.
-        body: pieces of a few hundred kilobytes, or one block. Taking one reads the disk.
+        etag: Identifies the exact bytes of the body.
+        size: The size of the body, or None if it is not known in advance.
+        body: Chunks of a few hundred kilobytes, or one block. Advancing the iterator reads from disk.
     """
 
     etag: str
@@ -46,10 +46,10 @@ class GatewayResponse:
 
 
 def answer(blocks: PublicBlocks, asked: GatewayRequest) -> GatewayResponse:
-    """Finds what is asked for. Blocks: call it in a thread.
+    """Build the response to a request. Call this in a thread.
 
     Raises:
-        Declined: it is not there, not public, or there is no such part of it.
+        GatewayRefusal: The content or the requested part is missing or not public.
     """
     if not asked.car:
         return _block(blocks, asked)

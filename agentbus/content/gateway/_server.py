@@ -1,4 +1,4 @@
-"""The gateway's server."""
+"""The HTTP server of the gateway, with its connection limit and timeouts."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ except ImportError:
 
 FULL = b"too many clients are connected: try again in some seconds\n"
 LEAVE_S = 1.0
-"""How long a client that was turned away may take to read why."""
+"""Seconds that a refused client has to read the error response."""
 
 Handle = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
@@ -36,11 +36,11 @@ T = TypeVar("T")
 
 PORT = 8080
 THREADS = 4
-"""Read blocks from the disk."""
+"""The number of threads that read blocks from disk."""
 PART = 1 << 16
-"""Bytes that a client has to take in time."""
+"""The number of bytes that a client must receive within `patience_s`."""
 GRACE_S = 0.5
-"""How long answers may go on after `Gateway.stop`."""
+"""Seconds that responses may continue after `Gateway.stop`."""
 METHODS = "GET, HEAD, OPTIONS"
 HEADERS = {
     "Access-Control-Allow-Origin": "*",
@@ -48,23 +48,23 @@ HEADERS = {
     "Server": "agentbus",
     "X-Content-Type-Options": "nosniff",
 }
-"""Of each answer. Web pages from anywhere may ask: all of it is public."""
+"""The headers of every response. All served content is public, so any origin is allowed."""
 PREFLIGHT = {"Access-Control-Allow-Methods": METHODS, "Access-Control-Allow-Headers": "*", "Allow": METHODS}
 
 
 class Gateway:
-    """Gives the public content of a store to any client of IPFS.
+    """Serves the public content of a store to IPFS clients.
 
     Args:
-        store: stays open for as long as the gateway runs.
-        realm: whose content.
-        host: an address of this machine; ``0.0.0.0`` for all.
-        port: 0 for any that is free.
-        max_connections: further ones are told to try again.
-        patience_s: how long a client may take to send the head of a request, and to take 64 KiB of an answer.
+        store: The store, which must stay open while the gateway runs.
+        realm: The realm whose content is served.
+        host: The local address to listen on, or ``0.0.0.0`` for all addresses.
+        port: The port to listen on, or 0 for any free port.
+        max_connections: The connection limit. Further clients receive status 503.
+        patience_s: The time that a client has to send the head of a request, and to receive 64 KiB of a response.
 
     Attributes:
-        url: where it listens, after `start`.
+        url: The URL of the gateway, after `start`.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class Gateway:
         self._log = get_logger("agentbus", realm=realm)
 
     async def start(self) -> None:
-        """Listens. Raises `ConfigurationError` if it can't at that address."""
+        """Start listening. Raises `ConfigurationError` if the address is not available."""
         host, port = self._address
         self._connections = ConnectionLimiter(self._handle, most=self._most, patience_s=self._patience_s)
         try:
@@ -112,7 +112,7 @@ class Gateway:
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if request.transport is not None:
-            request.transport.set_write_buffer_limits(0)  # what was written has left when `write` returns
+            request.transport.set_write_buffer_limits(0)  # `write` then returns only after the data was sent.
         try:
             return await self._answer(request)
         except GatewayRefusal as declined:
@@ -144,7 +144,9 @@ class Gateway:
         return response
 
     async def _send(self, request: web.BaseRequest, response: web.StreamResponse, found: GatewayResponse) -> None:
-        """Sends a body as fast as the client takes it. One that ends early is cut off: nobody takes it for whole."""
+        """Send a body as fast as the client reads. On an error, abort the connection so that the body cannot look
+        complete.
+        """
         try:
             while piece := await self._in_thread(partial(next, found.body, b"")):
                 for at in range(0, len(piece), PART):
@@ -152,7 +154,7 @@ class Gateway:
                         await response.write(piece[at : at + PART])
             return
         except (ConnectionError, TimeoutError):
-            pass  # the client has left, or sleeps
+            pass  # The client has disconnected or stalled.
         except AgentBusError as error:
             self._log.warning("an answer of the gateway ended early", path=request.raw_path, error=str(error))
         if request.transport is not None:
@@ -170,7 +172,7 @@ async def serve(
     port: int = PORT,
     started: Callable[[str], object] | None = None,
 ) -> None:
-    """Runs a `Gateway` until it is cancelled. `started` is told its URL."""
+    """Run a `Gateway` until cancelled. `started` is called with its URL."""
     async with Gateway(store, realm=realm, host=host, port=port) as gateway:
         if started is not None:
             started(gateway.url)
@@ -178,12 +180,12 @@ async def serve(
 
 
 class ConnectionLimiter(web.Server):
-    """Makes the protocol of each connection.
+    """An HTTP server that answers connections above a limit with status 503.
 
     Args:
-        handle: answers a request.
-        most: connections that may be open.
-        patience_s: how long one may take to send the head of a request, also before the first byte of it.
+        handle: Handles a request.
+        most: The maximum number of open connections.
+        patience_s: The time limit for sending the head of a request, including the wait for its first byte.
     """
 
     def __init__(self, handle: Handle, *, most: int, patience_s: float) -> None:
@@ -204,26 +206,26 @@ class ConnectionLimiter(web.Server):
         super().connection_lost(handler, exc)
 
     async def close(self, grace_s: float) -> None:
-        """Ends all connections; those with an answer under way after `grace_s`."""
+        """Close all connections. Responses in progress get `grace_s` seconds to finish."""
         transports = [*self._leaving, *(each.transport for each in self.connections)]
         self.pre_shutdown()
         await self.shutdown(grace_s)
         for transport in filter(None, transports):
-            transport.abort()  # one whose client does not read would never close
+            transport.abort()  # A connection whose client does not read would never close.
 
 
 class _OverloadProtocol(asyncio.Protocol):
-    """Says that there are too many connections, and closes this one."""
+    """Sends status 503 and closes the connection."""
 
     def __init__(self, leaving: set[asyncio.Transport]) -> None:
         self._leaving = leaving
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's is of no such class
+        self._transport = transport = cast("asyncio.Transport", transport)  # The transport of uvloop is not a subclass.
         self._leaving.add(transport)
         head = f"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: {len(FULL)}\r\n"
         transport.write(f"{head}Content-Type: text/plain\r\nConnection: close\r\n\r\n".encode() + FULL)
-        transport.write_eof()  # closed at once, it would lose the answer to a client that is still sending
+        transport.write_eof()  # Closing at once would discard the response if the client is still sending.
         self._end = asyncio.get_running_loop().call_later(LEAVE_S, transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -1,9 +1,8 @@
-"""Where an artifact comes from: who made it, when, with which program and from which inputs.
+"""Provenance: who made an artifact, when, with which program and from which inputs.
 
-Whoever adds content states its origin (`Origin`). The statement is an attestation of in-toto in an envelope of DSSE, so
-that other tools can read and verify it (`stated`). A reader gets a `Claim`: the origin, and what proves it. Claims are
-linked by the addresses of inputs, which gives the tree of an artifact's sources and that of everything made from it
-(`lineage`).
+The node that adds content records an `Origin` as an in-toto attestation in a DSSE envelope, which other tools can read
+and verify. Reading a statement gives an `OriginClaim`, which is the origin together with its proof. `_lineage` links
+claims by their inputs to find the sources of an artifact and everything that was made from it.
 """
 
 __all__: list[str] = []

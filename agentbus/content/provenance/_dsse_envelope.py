@@ -17,7 +17,7 @@ from ...errors import ContentInvalid
 
 PAYLOAD_TYPE = "application/vnd.in-toto+json"
 MAX_ENVELOPE = 256 << 10
-"""Bytes. A statement of `MAX_INPUTS` inputs fits."""
+"""The maximum size of an envelope in bytes. A statement with `MAX_INPUTS` inputs fits."""
 MAX_SIGNATURES = 16
 URL_SAFE = str.maketrans("-_", "+/")
 AGAIN = "Get it again from whoever made the artifact"
@@ -27,8 +27,8 @@ class EnvelopeSignature(NamedTuple):
     """A signature in an envelope.
 
     Attributes:
-        key_id: tells which key to try. Nobody has signed this text, so it proves nothing.
-        value: the signature, of an Ed25519 key 64 bytes.
+        key_id: A hint for which key to try. It is not signed, so it proves nothing.
+        value: The signature, which has 64 bytes for an Ed25519 key.
     """
 
     key_id: str
@@ -53,7 +53,7 @@ def encode_envelope(payload: bytes, signatures: Sequence[EnvelopeSignature]) -> 
 
 
 def decode_envelope(data: bytes) -> tuple[bytes, tuple[EnvelopeSignature, ...]]:
-    """The payload and the signatures; nothing of them is verified. Raises `ContentInvalid`."""
+    """Return the payload and the signatures, without verifying them. Raises `ContentInvalid`."""
     _check_size(data)
     match read_json(data, "an envelope (DSSE)"):
         case {"payload": str(payload), "payloadType": str(kind), "signatures": [*signatures]}:
@@ -68,7 +68,7 @@ def decode_envelope(data: bytes) -> tuple[bytes, tuple[EnvelopeSignature, ...]]:
 
 
 def read_json(data: bytes, what: str) -> Any:
-    """The value of a JSON text. Raises `ContentInvalid`."""
+    """Parse JSON. Raises `ContentInvalid`."""
     try:
         return json.loads(data.decode())
     except (ValueError, RecursionError) as error:
@@ -76,7 +76,7 @@ def read_json(data: bytes, what: str) -> Any:
 
 
 def read_base64(text: str, what: str) -> bytes:
-    """The bytes of a text in base 64, of the usual or the URL-safe kind. Raises `ContentInvalid`."""
+    """Decode standard or URL-safe Base64. Raises `ContentInvalid`."""
     try:
         return b64decode(text.translate(URL_SAFE), validate=True)
     except ValueError as error:

@@ -43,7 +43,7 @@ MAX_INPUTS = 1000
 MAX_FOLDERS = 200
 """Folders of inputs that a statement names. With more, a statement of `MAX_INPUTS` would not fit its envelope."""
 MAX_PROGRAM = 1000
-"""Characters; the rest is cut off."""
+"""The maximum length of a program name in characters. Longer names are truncated."""
 MAX_NAME = 255
 DIGEST = re.compile("[0-9a-f]{64}")
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -51,18 +51,18 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """What somebody states about an artifact's origin.
+    """The stated origin of an artifact.
 
     Attributes:
-        cid: the artifact.
-        made_from: its inputs.
-        program: what made it, as a person would name it: ``train.py``, ``trainer 1.4``.
-        agent: the agent that added it; empty: the node itself.
-        node, realm: where.
-        made_us: when, in microseconds since 1970.
-        enrolment: the node's signed enrolment; empty: it has none.
-        sha256: the hash of the file in hexadecimal; empty if the statement has only the hash in the address.
-        folders: the folders through which inputs were named, as in ``FOLDER/train.csv``.
+        cid: The address of the artifact.
+        made_from: The inputs.
+        program: A readable name of the program that made the artifact, such as ``train.py`` or ``trainer 1.4``.
+        agent: The agent that added the artifact, or an empty string for the node itself.
+        node, realm: Where the artifact was added.
+        made_us: When the artifact was added, in microseconds since 1970.
+        enrolment: The node's signed enrolment, if it has one.
+        sha256: The hash of the file in hexadecimal, or empty if the statement has only the hash in the address.
+        folders: The folders through which inputs were named, as in ``FOLDER/train.csv``.
     """
 
     cid: Cid
@@ -78,7 +78,7 @@ class Origin:
 
     @property
     def made_at(self) -> datetime:
-        """When, in UTC."""
+        """`made_us` as a datetime in UTC."""
         return EPOCH + timedelta(microseconds=self.made_us)
 
 
@@ -89,7 +89,7 @@ def encode_statement(origin: Origin) -> bytes:
             f"made_from names {len(origin.made_from):,} inputs, more than {MAX_INPUTS:,}: add a folder that holds "
             "them, and name that"
         )
-    program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # file names may hold half characters
+    program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # File names may contain lone surrogates.
     enrolment = [{"name": ENROLMENT, "content": b64encode(origin.enrolment).decode()}] if origin.enrolment else []
     folders = {"folders": [f"ipfs://{cid}" for cid in origin.folders[:MAX_FOLDERS]]} if origin.folders else {}
     told = {
@@ -113,7 +113,7 @@ def encode_statement(origin: Origin) -> bytes:
 
 
 def decode_statement(payload: bytes) -> Origin:
-    """The origin that a statement tells of. Raises `ContentInvalid`, also for statements of other programs."""
+    """Decode a statement. Raises `ContentInvalid` if it is damaged, or was written by another program."""
     told = read_json(payload, "a statement (in-toto)")
     match told:
         case {"_type": str(kind), "predicateType": str(about)} if (kind, about) != (STATEMENT_TYPE, PREDICATE_TYPE):

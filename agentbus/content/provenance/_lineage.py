@@ -1,7 +1,6 @@
-"""What an artifact was made from, and what was made from it, through all steps. Pure.
+"""Trace the sources of an artifact, and everything that was made from it. This module does no I/O.
 
-Anybody may claim anything, also that two artifacts were made from each other. So each statement is followed once, and
-nothing here is recursive.
+Statements are untrusted and can form cycles. Each statement is therefore followed once, without recursion.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ Get = Callable[[Cid], bytes | None]
 
 
 MAX_STEPS = 100_000
-"""Statements that are followed to an artifact's sources."""
+"""The maximum number of statements that are followed to find an artifact's sources."""
 
 
 class LineageStep(NamedTuple):
-    """An artifact as one statement tells of it; as often as there are statements.
+    """An artifact with one statement about it. An artifact with several statements has several steps.
 
     Attributes:
-        cid: the artifact.
-        claim: the statement; None: there is none.
+        cid: The address of the artifact.
+        claim: The statement, or None if the artifact has none.
     """
 
     cid: Cid
@@ -38,12 +37,12 @@ class LineageStep(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """An artifact and all that it is linked to, in one direction.
+    """An artifact with all of its sources, or with all of its results.
 
     Attributes:
-        steps: the nearest first. The first ones, `starts`, are about the artifact that was asked about.
-        starts: how many these are.
-        whole: nothing was left out.
+        steps: The steps, nearest first.
+        starts: The number of leading steps that are about the queried artifact itself.
+        whole: Whether no step was omitted.
     """
 
     steps: Sequence[LineageStep]
@@ -53,7 +52,7 @@ class Lineage:
     _to_sources: bool
 
     def after(self, place: int) -> Iterator[int]:
-        """The places in `steps` of those that are one step further than the one at `place`."""
+        """Yield the indexes of the steps that directly follow the step at index `place`."""
         cid, claim = self.steps[place]
         inputs = () if claim is None else dict.fromkeys(_inputs(claim))
         for each in inputs if self._to_sources else (cid,):
@@ -66,12 +65,11 @@ def _inputs(claim: OriginClaim) -> tuple[Cid, ...]:
 
 
 def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[OriginClaim]], *, limit: int = MAX_STEPS) -> Lineage:
-    """Everything that an artifact was made from.
+    """Find everything that an artifact was made from.
 
     Args:
-        cid: the artifact.
-        origin_of: the statements about an artifact, of all creators. Those about another are passed over.
-        limit: statements to follow at most.
+        origin_of: Returns all statements about an artifact. Statements about other artifacts are ignored.
+        limit: The maximum number of statements to follow.
     """
     steps: list[LineageStep] = []
     about: dict[Cid, range] = {}
@@ -85,7 +83,7 @@ def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[OriginClaim]], *, limi
 
     look_up(cid)
     starts = len(steps)
-    for _, claim in steps:  # which grows meanwhile
+    for _, claim in steps:  # The list grows during the loop.
         for each in () if claim is None else _inputs(claim):
             if len(steps) >= limit and each not in about:
                 return Lineage(steps, starts, False, about, True)
@@ -96,7 +94,7 @@ def sources(cid: Cid, origin_of: Callable[[Cid], Iterable[OriginClaim]], *, limi
 def made_from(
     cid: Cid, statements: Iterable[OriginClaim], related: Callable[[Cid], Iterable[Cid]] = lambda _: ()
 ) -> Lineage:
-    """Everything that was made from an artifact, by these statements. None is left out.
+    """Find everything that was made from an artifact, according to these statements. There is no limit.
 
     Args:
         cid: the artifact, for example an input that has turned out to be bad.
@@ -117,7 +115,7 @@ def made_from(
     starts = len(steps)
     places = {id(claim): place for place, (_, claim) in enumerate(steps)}
     linked: dict[Cid, list[int]] = {}
-    for made, _ in steps:  # which grows meanwhile
+    for made, _ in steps:  # The list grows during the loop.
         if made in linked:
             continue
         linked[made] = []
@@ -133,7 +131,10 @@ def made_from(
 
 
 class Containment:
-    """Finds related inputs through the folders that the store has.
+    """Finds inputs that share data with an artifact because one of the two is a folder that contains the other.
+
+    If a file is bad, so is everything that was made from a folder with that file. If a folder is bad, so is everything
+    that was made from one of its files. Neither case affects the other files of the folder.
 
     Args:
         asked: the artifact whose results are wanted.

@@ -1,4 +1,4 @@
-"""A lineage for people, as a tree in the rows of a table, and for programs, as records. Pure."""
+"""Format a lineage as a tree in table rows, or as records for programs. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ Row = tuple[str, str, str, str, str]
 
 
 def rows(lineage: Lineage, limit: int) -> Iterator[Row]:
-    """The tree, as `COLUMNS`: below each artifact those that are one step further. An artifact has a line for each
-    statement about it, and what is below is shown once.
+    """Yield the rows of the tree, with the fields of `COLUMNS`.
+
+    An artifact has one row for each statement about it. Its subtree is shown only once.
 
     Args:
-        lineage: the result of `sources` or `made_from`.
-        limit: lines; the nearest artifacts are shown, and how many are missing.
+        lineage: The result of `sources` or `made_from`.
+        limit: The maximum number of rows. The nearest artifacts are shown, and the others are counted.
     """
     tree = _TreeLayout(lineage, limit)
     waiting = [(line, "", "") for line in reversed(range(min(lineage.starts, limit)))]
     while waiting:
         line, lead, above = waiting.pop()
-        if line < 0:  # not a line, but how many are missing
+        if line < 0:  # A negative value is the number of omitted rows.
             yield "", f"{lead}{-line:,} more", "", "", ""
             continue
         cid, claim = lineage.steps[tree.lines[line]]
@@ -59,13 +60,13 @@ def records(lineage: Lineage) -> Iterator[Mapping[str, Any]]:
 
 
 class _TreeLayout:
-    """Which steps stand in which line, found breadth first, so that the nearest are there.
+    """Assigns steps to lines in breadth-first order, so that a limit omits only the most distant steps.
 
     Attributes:
-        lines: for each line its place in the steps.
-        below: the lines below a line.
-        hidden: how many more there would be below it.
-        elsewhere: lines of steps that another line goes on with.
+        lines: The index of the step of each line.
+        below: The child lines of each line.
+        hidden: The number of omitted children of each line.
+        elsewhere: The lines whose subtree is shown under another line.
     """
 
     def __init__(self, lineage: Lineage, limit: int) -> None:
@@ -74,7 +75,7 @@ class _TreeLayout:
         self.hidden: dict[int, int] = {}
         self.elsewhere: set[int] = set()
         followed: set[int] = set()
-        for line, place in enumerate(self.lines):  # which grows meanwhile
+        for line, place in enumerate(self.lines):  # The list grows during the loop.
             for each in lineage.after(place):
                 if place in followed:
                     self.elsewhere.add(line)

@@ -1,7 +1,7 @@
-"""Statements of origin, signed by their creator and read by others.
+"""Sign provenance statements, and verify the statements of other nodes.
 
-A statement without a signature is a claim of whoever hands it on, and so is one whose signer is not known here. Both
-are read, and marked as claims wherever they are shown. A false signature is an error.
+A statement that is unsigned, or whose signer is unknown, is accepted but always shown as a mere claim. An invalid
+signature is an error.
 """
 
 from __future__ import annotations
@@ -21,26 +21,29 @@ class EnvelopeSigner(Protocol):
 
     @property
     def key_id(self) -> str:
-        """Tells others which key to try, for example its NKEY."""
+        """A hint that identifies the key, for example its NKEY."""
         ...
 
     @property
     def public_key(self) -> bytes:
-        """What others verify with: 32 bytes."""
+        """The public key, which has 32 bytes."""
         ...
 
     def sign(self, data: bytes) -> bytes:
-        """The signature: 64 bytes."""
+        """Return a signature of 64 bytes."""
         ...
 
 
 Check = Callable[[Origin, bytes, bytes], bool | None]
-"""Called with an origin, the signed bytes and a signature. True: the key of the origin's node has signed, and this node
-may speak for the agent. False: it has not. None: nobody here knows the node's key."""
+"""Verifies a signature, given the origin, the signed bytes and the signature.
+
+It returns True if the origin's node has signed and may act for the agent, None if the node's key is unknown, and
+otherwise False.
+"""
 
 
 class Proof(Enum):
-    """What proves a statement. The values are for people."""
+    """How well a statement is proven. The values are shown to users."""
 
     SIGNED = "signed"
     UNKNOWN = "a claim: its signer is not known here"
@@ -48,17 +51,15 @@ class Proof(Enum):
 
 
 class OriginClaim(NamedTuple):
-    """A statement that was read."""
+    """A decoded statement with the result of its verification."""
 
     origin: Origin
     proof: Proof
 
 
 def stated(origin: Origin, signer: EnvelopeSigner | None) -> bytes:
-    """The statement in its envelope, to be kept and handed on with the artifact; without a signer it is not signed.
-
-    Raises:
-        ContentInvalid: too many inputs.
+    """Return the statement in its envelope, signed if there is a `signer`. Raises `ContentInvalid` for too
+    many inputs.
     """
     payload = encode_statement(origin)
     signatures = [] if signer is None else [EnvelopeSignature(signer.key_id, signer.sign(signable(payload)))]
@@ -66,15 +67,15 @@ def stated(origin: Origin, signer: EnvelopeSigner | None) -> bytes:
 
 
 def read_claim(envelope: bytes, cid: Cid, check: Check | None) -> OriginClaim:
-    """The statement that came with an artifact. One valid signature is enough, as DSSE has it.
+    """Decode and verify the statement of an artifact. As DSSE specifies, one valid signature is enough.
 
     Args:
-        envelope: the result of `stated`, from anywhere.
-        cid: the artifact that it came with.
-        check: verifies signatures; None: there is no identity here that could.
+        envelope: An untrusted result of `stated`.
+        cid: The artifact that the statement came with.
+        check: Verifies signatures, or None if this node has no identity.
 
     Raises:
-        ContentInvalid: it is none, is about another artifact, or its signatures are false.
+        ContentInvalid: The statement is malformed, is about another artifact, or has only invalid signatures.
     """
     payload, signatures = decode_envelope(envelope)
     origin = decode_statement(payload)

@@ -1,7 +1,7 @@
-"""Keeps as many copies of content as ``put(replicas=...)`` asked for, each in another store.
+"""Replication: keep the number of copies that ``put(replicas=...)`` asked for, each in a different store.
 
-`machine` decides: which stores are there, what they keep, and who has copies made or lets them go. `shelf` is where
-copies are in the own store, and `service` joins both to the bus.
+`_machine` tracks which stores exist and what they keep, and decides when to create or release copies. `_local_store`
+keeps the copies in the local store, and `_service` connects both to the bus.
 """
 
 from ._service import Replicas

@@ -1,4 +1,4 @@
-"""The messages about copies."""
+"""Encode and decode the messages of the replication protocol."""
 
 from __future__ import annotations
 
@@ -22,26 +22,25 @@ M = TypeVar("M", bound=Message)
 
 
 def encode_ask(ask: InventoryQuery, store: str) -> CopiesQuery:
-    """A question, as a node of `store` asks it."""
+    """Encode a query from a node of `store`."""
     return CopiesQuery(number=ask.number, store=store, keys=ask.keys)
 
 
 def decode_ask(payload: bytes) -> tuple[int, str, tuple[int, ...]]:
-    """A question's number, the asker's store, and the keys. Raises `SchemaMismatch`."""
+    """Return the number of a query, the sender's store and the keys. Raises `SchemaMismatch`."""
     wire = _read(CopiesQuery, payload)
     _check(0 < len(wire.store) <= 64 and len(wire.keys) <= MOST_KEYS, wire)
     return wire.number, wire.store, tuple(wire.keys)
 
 
 def encode_report(report: Report) -> CopiesReport:
-    """What a store keeps."""
     return CopiesReport(
         number=report.number, store=report.store, kept=bytes(report.kept), sums=report.sums, room=report.room
     )
 
 
 def decode_report(payload: bytes) -> Report:
-    """What a store keeps. Raises `SchemaMismatch`."""
+    """Decode a store's report. Raises `SchemaMismatch`."""
     wire = _read(CopiesReport, payload)
     kept = wire.kept
     _check(
@@ -51,7 +50,6 @@ def decode_report(payload: bytes) -> Report:
 
 
 def encode_want(want: ReplicaRequest) -> CopiesRequest:
-    """Asks for copies."""
     copies = [
         WantedCopy(
             root=item.root.to_bytes(),

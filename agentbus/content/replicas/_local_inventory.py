@@ -1,4 +1,4 @@
-"""What the own store keeps, and what it tells others of that. Pure."""
+"""The inventory of replicated content in the local store, as reported to other nodes. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -7,18 +7,16 @@ from collections.abc import Collection, Iterable, Sequence
 from ._model import PARTS, Item, ReplicaState, Report, sum_of
 
 COMING = 10_000
-"""Copies that may wait to be fetched."""
+"""The maximum number of replicas that wait to be fetched."""
 
 
 class LocalInventory:
-    """One node's view of its own store.
-
-    Args:
-        store: its id.
+    """A node's view of the replicated content in its own store.
 
     Attributes:
-        items: by key, what it keeps of which there are to be several copies.
-        room: bytes that it would take of others.
+        store: The id of the store.
+        items: The replicated items in the store, by key.
+        room: The number of bytes that the store can still accept from other stores.
     """
 
     def __init__(self, store: str) -> None:
@@ -31,18 +29,18 @@ class LocalInventory:
         self.room = 0
 
     def measure(self, room: int, unwanted: Collection[int] = ()) -> None:
-        """The store would take so many bytes, with those of the copies that are coming, but none of the unwanted."""
+        """Set the free space, which pending replicas still have to share, and the keys that the store refuses."""
         self._unwanted = unwanted
         self.room = room - sum(item.size for item in self._coming.values())
 
     def keep(self, item: Item, kept: ReplicaState) -> None:
-        """The store keeps something, as a copy that has come or in any other way."""
+        """Record that the store keeps an item."""
         self._coming.pop(item.key, None)
         self.items[item.key] = item
         self._set(item.key, kept)
 
     def lose(self, key: int) -> None:
-        """The store keeps something no more."""
+        """Record that the store no longer keeps an item."""
         if self.items.pop(key, None) is not None:
             self._set(key, ReplicaState.NOT)
 
@@ -56,14 +54,16 @@ class LocalInventory:
         self._sums[key % PARTS] ^= sum_of(key, before) ^ sum_of(key, kept)
 
     def report(self, number: int, keys: Iterable[int]) -> Report:
-        """The answer to a question."""
+        """Build the reply to an inventory query."""
         kept = tuple(self._kept.get(key, ReplicaState.NOT) for key in keys)
         return Report(number, self.store, kept, tuple(self._sums) if self._kept else (), max(0, self.room))
 
     def wanted(self, items: Sequence[Item]) -> tuple[list[Item], list[Item]]:
-        """Another store wants copies. Returns those that are to be fetched, and those that are here and have to be kept
-        for a larger number; the others are
-        left out, for want of room or because the store's own user has unpinned them."""
+        """Handle a request for replicas.
+
+        Return the items to fetch, and the stored items whose replica count has risen. Other items are ignored, because
+        the store has no room or its user has unpinned them.
+        """
         fetched: list[Item] = []
         raised: list[Item] = []
         for item in items:

@@ -1,11 +1,11 @@
-"""Copies in the own store. All methods block: call them in threads.
+"""Keep replicas in the local block store. All methods block, so call them in a thread.
 
-A copy is a tree of its own kind: pinned, and in a realm whose name ends in ``/copies``, as no real one does. Its name
-is the id of the store whose user wants it. So what this store's user pins, and what is kept for others, never mix. If
-the user unpins a copy itself, as ``agentbus content unpin`` does, this store takes it no more, and another one has to.
+A replica is a pinned tree in a pseudo-realm whose name ends in ``/copies``. The name of the tree is the id of the store
+that owns the content. Replicas therefore never mix with what the local user has pinned. If the user unpins a replica,
+for example with ``agentbus content unpin``, this store refuses it from then on, and another store takes it.
 
-Nodes give others only what is in a tree of the real realm. A fetched copy has such a tree, too; a collection may remove
-that, but not the blocks, and the next look makes it again.
+Nodes serve only trees of the real realm, so a fetched replica has such a tree as well. Garbage collection may remove
+that tree but not its blocks, and the next scan recreates it.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ COPIES = "/copies"
 AT_ONCE = 256
 """Blocks that are added to a tree together."""
 SPARE = 10
-"""This part of a store is left to its own user."""
+"""One part in this many of the store is reserved for the local user."""
 REST = 200
-"""A look at all trees is followed by a rest of so many times its duration."""
+"""A scan of all trees is followed by a pause of this many times its duration."""
 
 
 class ReplicaStore:
-    """The copies of one realm in a store.
+    """The replicas of one realm in a block store.
 
     Args:
-        now: seconds, of the event loop: virtual in a simulation.
+        now: Returns the event loop's time in seconds, which is virtual in a simulation.
 
     Attributes:
-        store: its id.
+        store: The id of the store.
     """
 
     def __init__(self, store: BlockStore, realm: str, now: Callable[[], float]) -> None:
@@ -51,8 +51,10 @@ class ReplicaStore:
         self._unwanted: set[int] = set()
 
     def look(self, *, soon: bool = False) -> Changes | None:
-        """What has changed since the last look; None if nothing was written, or the last look took long. That
-        does not matter with `soon`."""
+        """Scan the store, and return the changes since the last scan.
+
+        Return None if nothing was written, or if the pause after the last scan has not ended. `soon` skips the pause.
+        """
         state = _state(self._store.folder)
         began = self._now()
         if state == self._seen or (began < self._rests_until and not soon):
@@ -87,7 +89,7 @@ class ReplicaStore:
         return items
 
     def _give(self, copy: Tree) -> bool:
-        """Lets nodes give a copy to others again. Returns False if it is damaged: then it is kept no more."""
+        """Make a replica available to other nodes again. If it is damaged, drop it and return False."""
         try:
             self._add(replace(copy, id=0, realm=self._realm, pinned=False, replicas=1, name=""))
         except (ContentNotFound, ContentInvalid):
@@ -100,11 +102,12 @@ class ReplicaStore:
         return Item(tree.root, tree.readers, tree.group, tree.replicas, tree.size, tree.name)
 
     def keep(self, item: Item) -> ReplicaState:
-        """Keeps a copy of which all blocks are here, under the terms under which they came. Returns how the store keeps
-        it now: its own user may have added it, too.
+        """Pin a completely fetched replica, with the permissions under which it was fetched.
+
+        Return its new state, which is `OWN` if the local user has added the content, too.
 
         Raises:
-            ContentNotFound: something is missing, or came for other readers.
+            ContentNotFound: Blocks are missing, or were fetched for other readers.
         """
         for tree in self._store.trees(root=item.root, realm=self._realm):
             if tree.complete and (tree.readers, tree.group) == (item.readers, item.group):
@@ -117,13 +120,13 @@ class ReplicaStore:
         raise ContentNotFound(f"{item.root} is not here for the readers that it is to be kept for")
 
     def release(self, item: Item) -> None:
-        """Keeps a copy no more: its blocks go when room is needed."""
+        """Release a replica. Its blocks are evicted when room is needed."""
         for tree in self._store.trees(root=item.root, realm=self._realm + COPIES):
             if (tree.readers, tree.group) == (item.readers, item.group):
                 self._store.drop(tree.id)
 
     def _add(self, tree: Tree) -> None:
-        """Adds a tree of blocks that are here."""
+        """Add a tree whose blocks are already in the store."""
         assert tree.root is not None
         number = self._store.begin(tree)
         try:
@@ -159,7 +162,7 @@ def _terms(tree: Tree) -> tuple[Cid | None, tuple[str, ...], str]:
 
 
 def _state(folder: Path) -> list[tuple[str, int, int]]:
-    """Changes whenever something was written to the store."""
+    """Return a value that changes whenever the store is written to."""
     with scandir(folder) as entries:
         files = [(entry.name, entry.stat()) for entry in entries if entry.is_file() and not entry.name.endswith("-shm")]
     return sorted((name, state.st_mtime_ns, state.st_size) for name, state in files)

@@ -1,8 +1,9 @@
-"""Looks after the copies of the content that one store keeps: what to ask, and what to have done. Pure.
+"""The state machine that keeps the replicas of one store's content at the wanted number. It does no I/O.
 
-A round begins with one small question to all nodes. Each answers with its store's sums. Where these have changed, one
-node of that store is asked for the keys they stand for. So as long as nothing changes, ten thousand items cost as
-little as one. Then `ReplicationPlanner` says what to do about items with too few copies, or too many.
+A round starts with one small query to all nodes, and each node replies with the checksums of its store. If a checksum
+has changed, one node of that store is asked about the keys that the checksum covers. While nothing changes, ten
+thousand items therefore cost as little as one. `ReplicationPlanner` then decides about items with too few or too many
+copies.
 """
 
 from __future__ import annotations
@@ -21,27 +22,27 @@ from ._replication_decisions import TURN_S, ReplicationOrder, ReplicationPlanner
 ROUND_S = 30.0
 """Seconds between two rounds."""
 NODE_S = 0.25
-"""Seconds by which each other node makes that longer in large realms."""
+"""In large realms, the time between rounds is this many seconds per node."""
 SOON_S = 2.0
 """Seconds until the next round after something has changed."""
 ANSWER_S = 1.0
-"""Seconds that others have for an answer."""
+"""Seconds that other nodes have to reply."""
 KEYS = 2048
-"""Keys in a question."""
+"""The maximum number of keys in a query."""
 AT_ONCE = 32
-"""Items that are decided in one go. So a request for copies also fits into a message when each has many readers."""
+"""The number of items that are decided per tick. It keeps a request within one message even with many readers."""
 
 
 @dataclass(frozen=True, slots=True)
 class PendingQuery:
-    """A question.
+    """A query or replica request that waits for replies.
 
     Attributes:
-        keys: what it asks for.
-        until: when it is given up.
-        store: who is asked; empty: all.
-        parts: the parts that `keys` are all of.
-        wants: whether it asks to keep copies.
+        keys: The keys that were queried.
+        until: The deadline.
+        store: The store that was queried, or an empty string for all stores.
+        parts: The partitions that `keys` covers completely.
+        wants: Whether this is a request to keep replicas.
     """
 
     keys: tuple[int, ...]
@@ -52,14 +53,14 @@ class PendingQuery:
 
 
 class PendingQueries:
-    """One node's."""
+    """The pending queries of one node, by number."""
 
     def __init__(self) -> None:
         self._number = 0
         self._open: dict[int, PendingQuery] = {}
 
     def add(self, question: PendingQuery) -> int:
-        """A question is asked. Returns its number."""
+        """Register a query, and return its number."""
         self._number += 1
         self._open[self._number] = question
         return self._number
@@ -74,33 +75,33 @@ class PendingQueries:
         return question
 
     def expired(self, now: float) -> list[PendingQuery]:
-        """Those that are given up now."""
+        """Remove and return the queries whose deadline has passed."""
         numbers = [number for number, question in self._open.items() if question.until <= now]
         return [self._open.pop(number) for number in numbers]
 
     @property
     def comparing(self) -> bool:
-        """Whether somebody still has to tell what is in some parts."""
+        """Whether a query about partitions is still unanswered."""
         return any(question.parts for question in self._open.values())
 
     @property
     def until(self) -> float:
-        """When the next one is given up."""
+        """The earliest deadline."""
         return min((question.until for question in self._open.values()), default=inf)
 
 
 class ReplicationMachine:
-    """One node's.
+    """The replication state of one node.
 
     Args:
-        own: what its store keeps.
-        inbox: the node's.
-        allowed: whether the node of an inbox may read an item.
-        chance: returns a random number from 0 to 1.
-        now: seconds.
+        own: The inventory of the node's store.
+        inbox: The node's inbox.
+        allowed: Returns whether the node with an inbox may read an item.
+        chance: Returns a random number from 0 to 1.
+        now: The current time in seconds.
 
     Attributes:
-        due: when `tick` has something to do.
+        due: The time at which `tick` must be called next.
     """
 
     def __init__(
@@ -127,7 +128,7 @@ class ReplicationMachine:
         self._left: deque[int] = deque()
 
     def keep(self, item: Item, kept: ReplicaState, now: float) -> None:
-        """The own store keeps something, newly or in another way than before."""
+        """Record that the local store has a new item, or that the state of an item has changed."""
         key = item.key
         if key not in self.own.items:
             self._stores.kept[key] = {}
@@ -138,15 +139,17 @@ class ReplicationMachine:
         self._stores.changed[key] = None
 
     def lose(self, key: int) -> None:
-        """The own store keeps something no more."""
+        """Record that the local store no longer keeps an item."""
         self.own.lose(key)
         self._stores.kept.pop(key, None)
         self._fresh.pop(key, None)
         self._decisions.forget(key)
 
     def count(self, root: Cid) -> tuple[int, int]:
-        """How many stores are known to keep some content of the own store, and how many are to. If it is there under
-        several terms: those of which most copies are missing."""
+        """Return the known and the wanted number of copies of local content.
+
+        If the content is stored with several sets of permissions, the result is for the set that lacks most copies.
+        """
         counts = [
             (sum(kept is not ReplicaState.COMING for kept in self._stores.kept[item.key].values()), item.replicas)
             for item in self.own.items.values()
@@ -157,9 +160,9 @@ class ReplicationMachine:
     # -- messages --------------------------------------------------------------------------------------------------
 
     def asked(self, inbox: str, store: str, keys: Iterable[int], now: float) -> None:
-        """Another node asks all. It keeps what it asks for."""
+        """Handle another node's query to all nodes. The query implies that the sender's store keeps these keys."""
         if store == self.own.store:
-            if inbox < self._inbox:  # one node of a store is enough
+            if inbox < self._inbox:  # Only one node of each store needs to run rounds.
                 self._yields_s = now + 2.5 * self._interval
             return
         if store not in self._stores:
@@ -170,12 +173,12 @@ class ReplicationMachine:
                 self._stores.note(key, store, ReplicaState.COPY, now)
 
     def changed(self, gone: str, now: float) -> None:
-        """A node has come, or that of the inbox `gone` has gone."""
+        """Handle a membership change. `gone` is the inbox of a node that has gone, or empty if a node has joined."""
         self._stores.lose(gone)
         self.hurry(now, all_nodes=True)
 
     def reported(self, inbox: str, report: Report, now: float) -> None:
-        """A node has answered."""
+        """Handle the reply of a node."""
         if report.store == self.own.store:
             return
         question = self._questions.answered(report)
@@ -186,7 +189,7 @@ class ReplicationMachine:
             self._stores.note(key, report.store, kept, now)
             if question.wants:
                 store.compared[key % PARTS] = None
-                if not kept:  # another one has to be asked
+                if not kept:  # Another store has to be asked.
                     self._left.append(key)
                     self.due = now
         for part in question.parts:
@@ -201,14 +204,14 @@ class ReplicationMachine:
         return max(ROUND_S, NODE_S * self._stores.nodes)
 
     def hurry(self, now: float, *, all_nodes: bool = False) -> None:
-        """Something has changed: begins a round soon, with `all_nodes` also if another node of the store does that."""
+        """Start a round soon. With `all_nodes`, do so even if another node of this store runs the rounds."""
         if all_nodes:
             self._yields_s = 0.0
         self._round_s = min(self._round_s, now + SOON_S * self._chance())
         self.due = min(self.due, self._round_s)
 
     def tick(self, now: float) -> list[Effect]:
-        """Does what is due."""
+        """Run the work that is due, and return the effects."""
         effects: list[Effect] = []
         for question in self._questions.expired(now):
             for key in question.keys if question.wants else ():
@@ -227,12 +230,12 @@ class ReplicationMachine:
         return effects
 
     def _doubtful(self) -> Iterable[int]:
-        """The keys of all items for which there may be something to do."""
+        """Return the keys of all items that may need a decision."""
         stores = self._stores
         came, stores.came = stores.came, set()
         changed, stores.changed = stores.changed, {}
         changed.update(dict.fromkeys(self._decisions.open))
-        if came:  # perhaps the owner is back, and has let something go meanwhile
+        if came:  # The owner may be back, and may have unpinned something in the meantime.
             changed.update(dict.fromkeys(key for key, item in self.own.items.items() if item.owner in came))
         return changed
 
@@ -248,7 +251,7 @@ class ReplicationMachine:
         return [InventoryQuery(self._questions.add(PendingQuery(keys, self._ends_s)), keys)]
 
     def _compare(self, now: float) -> list[Effect]:
-        """All have had the time to answer: asks those whose stores have changed what they keep."""
+        """End the wait for replies, and query the stores whose checksums have changed."""
         self._ends_s = 0.0
         self._comparing = True
         self._sure = not self._stores.miss(now)

@@ -1,4 +1,4 @@
-"""Values of the keeping of copies."""
+"""The values and effects of the replication protocol."""
 
 from __future__ import annotations
 
@@ -10,32 +10,32 @@ from hashlib import blake2b
 from .._cid import Cid
 
 PARTS = 64
-"""Stores compare what they keep by a sum for each of so many parts of all keys."""
+"""Keys are split into this many partitions, and stores compare one checksum for each partition."""
 _MASK = (1 << 64) - 1
 
 
 class ReplicaState(IntEnum):
-    """How a store keeps some content."""
+    """The state of an item in a store."""
 
     NOT = 0
     COMING = 1
     """It is being fetched."""
     COPY = 2
-    """For another store's user."""
+    """The store keeps a replica for the user of another store."""
     OWN = 3
-    """For its own user."""
+    """The user of the store has added the item."""
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """Content of which there are to be several copies.
+    """Content that is replicated.
 
     Attributes:
-        readers, group: who may read it, as in a `Tree`. The same data for other readers is another item.
-        replicas: how many stores are to keep it.
-        size: bytes.
-        owner: the id of the store whose user wants the copies.
-        key: a digest of address, readers and group.
+        readers, group: The permissions, as in a `Tree`. The same data with other readers is a different item.
+        replicas: The number of stores that should keep the item.
+        size: The size in bytes.
+        owner: The id of the store whose user asked for the replicas.
+        key: A digest of the address, the readers and the group.
     """
 
     root: Cid
@@ -53,13 +53,13 @@ class Item:
 
 @dataclass(frozen=True, slots=True)
 class Changes:
-    """How what a store keeps differs from before.
+    """The changes in a store since the last scan.
 
     Attributes:
-        now: what is new or kept in another way.
-        gone: the keys of what it keeps no more.
-        room: bytes that it would take of others.
-        unwanted: the keys of copies that its own user has unpinned.
+        now: The items that are new or have a new state.
+        gone: The keys of the items that were removed.
+        room: The number of bytes that the store can accept from other stores.
+        unwanted: The keys of the replicas that the store's user has unpinned.
     """
 
     now: tuple[tuple[Item, ReplicaState], ...]
@@ -70,14 +70,14 @@ class Changes:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a store tells of itself.
+    """A store's reply to a query.
 
     Attributes:
-        number: that of the question.
-        store: its id.
-        kept: for each key of the question.
-        sums: see `sums_of`.
-        room: bytes that it would take.
+        number: The number of the query.
+        store: The id of the store.
+        kept: The state of each key in the query.
+        sums: The checksum of each partition. See `sum_of`.
+        room: The number of bytes that the store can accept.
     """
 
     number: int
@@ -107,14 +107,14 @@ class ReplicaRequest:
 
 @dataclass(frozen=True, slots=True)
 class Adopt:
-    """Keep the copy for another owner: the one before has let it go, or is not there."""
+    """Assign a replica to another owner, because the previous owner has released the content or is absent."""
 
     item: Item
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Keep the copy no more."""
+    """Release a local replica."""
 
     item: Item
 
@@ -124,8 +124,8 @@ class ReplicaShortage:
     """There are not enough stores for some content.
 
     Attributes:
-        item: an example.
-        copies: how many there are of that.
+        item: One of the affected items.
+        copies: The number of copies that this item has.
     """
 
     item: Item
@@ -136,13 +136,17 @@ Effect = InventoryQuery | ReplicaRequest | Adopt | Release | ReplicaShortage
 
 
 def weight(key: int, store: str) -> int:
-    """How well a store suits some content. Each node finds the same order, and each content has another one: rendezvous
-    hashing, D. G. Thaler and C. V. Ravishankar, "Using name-based mappings to increase hit rates", 1998."""
+    """Return the rank of a store for an item by rendezvous hashing.
+
+    All nodes compute the same order of stores, and each item has a different order.
+
+    Reference: D. G. Thaler and C. V. Ravishankar, "Using name-based mappings to increase hit rates", 1998.
+    """
     return _mixed(key ^ _number(store))
 
 
 def sum_of(key: int, kept: ReplicaState) -> int:
-    """What some content adds, by exclusive or, to the sum of its part."""
+    """Return the value that an item contributes, by XOR, to the checksum of its partition."""
     return _mixed(key ^ kept) if kept else 0
 
 

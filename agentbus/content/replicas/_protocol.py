@@ -1,4 +1,4 @@
-"""The messages about copies on the bus."""
+"""Send and receive the messages of the replication protocol on the bus."""
 
 from __future__ import annotations
 
@@ -27,36 +27,31 @@ from ._model import InventoryQuery, ReplicaRequest, Report
 
 PEER_EVENT: str = PeerEvent.DESCRIPTOR.full_name
 SENDERS = 10_000
-"""Nodes of which the last message is remembered."""
+"""The number of nodes whose last message is remembered."""
 
 
 class ReplicaListener(Protocol):
-    """What hears them. `inbox` is always the sender's."""
+    """Receives decoded replication messages. `inbox` is always the inbox of the sender."""
 
     def asked(self, inbox: str, ask: InventoryQuery, store: str) -> None:
-        """A node of a store asks. Without `InventoryQuery.inbox`, it asks all."""
+        """Handle a query from a node of `store`. If `ask.inbox` is empty, the query went to all nodes."""
         ...
 
     def reported(self, inbox: str, report: Report) -> None:
-        """A node answers."""
+        """Handle a reply."""
         ...
 
     def wanted(self, want: ReplicaRequest) -> None:
-        """A node wants copies; `ReplicaRequest.inbox` is its own."""
+        """Handle a request for replicas. `want.inbox` is the inbox of the sender."""
         ...
 
     def changed(self, gone: str) -> None:
-        """A node has come, or that of the inbox `gone` has gone, as `Membership` says."""
+        """Handle an event of `Membership`. `gone` is the inbox of a node that has gone, or empty after a join."""
         ...
 
 
 class ReplicaProtocol:
-    """One node's.
-
-    Args:
-        port: the node's.
-        listener: is told what others say.
-    """
+    """The replication endpoint of one node. It checks and decodes incoming messages, and passes them to `listener`."""
 
     def __init__(self, port: Port, listener: ReplicaListener) -> None:
         self._port = port
@@ -66,11 +61,11 @@ class ReplicaProtocol:
         self._subscriptions: list[Subscription] = []
 
     def open(self) -> None:
-        """Begins to listen. Call it once the bus is open."""
+        """Subscribe to the protocol's messages. The bus must be open."""
         bus, subjects = self._bus, self._bus.subjects
         self._subscriptions = [
             bus.listen(subjects.all(QUERY), self.asked_all, QUERY),
-            # A queue of its own: a guard takes what it has verified for one listener for a replay at the next.
+            # Use a separate queue group. Otherwise the guard would reject the event as a replay at the second listener.
             bus.listen(subjects.event(PEER_EVENT, bus.node), self._changed, PEER_EVENT, "replicas"),
         ]
         bus.hear(QUERY, self._asked)
@@ -78,7 +73,6 @@ class ReplicaProtocol:
         bus.hear(REQUEST, self._requested)
 
     def close(self) -> None:
-        """Listens no more."""
         for subscription in self._subscriptions:
             subscription.unsubscribe()
 
@@ -86,28 +80,28 @@ class ReplicaProtocol:
         """The last message of a node."""
         return self._senders.get(inbox)
 
-    # -- out -------------------------------------------------------------------------------------------------------
+    # -- sending ---------------------------------------------------------------------------------------------------
 
     def ask(self, ask: InventoryQuery, store: str) -> None:
         """Sends a question, as a node of `store`."""
         self._send(ask.inbox or self._bus.subjects.all(QUERY), encode_ask(ask, store))
 
     def want(self, want: ReplicaRequest) -> None:
-        """Asks for copies."""
+        """Send a request for replicas."""
         self._send(want.inbox, encode_want(want))
 
     def report(self, inbox: str, report: Report) -> None:
-        """Answers."""
+        """Send a reply."""
         self._send(inbox, encode_report(report))
 
     def _send(self, subject: str, message: Message) -> None:
-        with suppress(AgentBusError):  # there is no link: it counts as not answered
+        with suppress(AgentBusError):  # Without a connection, the message counts as unanswered.
             self._port.notify(subject, message, _nobody)
 
-    # -- in --------------------------------------------------------------------------------------------------------
+    # -- receiving -------------------------------------------------------------------------------------------------
 
     def _is_heard(self, inbound: Inbound) -> bool:
-        """Whether it comes from another node, which has signed it if nodes here do."""
+        """Return whether a message comes from another node, and is signed if the realm requires that."""
         inbox = inbound.inbox
         if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox:
             return False
@@ -120,7 +114,7 @@ class ReplicaProtocol:
         return True
 
     def asked_all(self, inbound: Inbound) -> None:
-        """Takes a question to all nodes."""
+        """Handle a query that was sent to all nodes."""
         try:
             self._take(inbound, "")
         except SchemaMismatch as error:
@@ -155,4 +149,4 @@ class ReplicaProtocol:
 
 
 def _nobody() -> None:
-    """The node has gone, or there is no other."""
+    """Ignore that a message had no recipient. The node has gone, or this node is alone."""

@@ -1,4 +1,4 @@
-"""The other stores that are there, and what each keeps of the content that this one keeps. Pure."""
+"""Track the other stores, and which of this store's items they keep. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from ._model import PARTS, Item, ReplicaState, Report, weight
 
 MISSED = 2
-"""Questions that a node may leave without an answer before it is taken for gone."""
+"""The number of unanswered queries after which a node counts as gone."""
 REFUSED_S = 600.0
 """Seconds for which a store is not asked again to keep what it has refused or could not fetch."""
 NOTHING = (0,) * PARTS
 
 
 class RemoteStore:
-    """Another store.
+    """What is known about another store.
 
     Attributes:
-        nodes: the inboxes of its nodes, and how many questions in a row each has not answered.
-        sums: what the first of its nodes has told last.
-        compared: the sums that belong to what is known of it; None where that is in doubt.
-        room: bytes that it would take.
+        nodes: The number of consecutive unanswered queries for each of its nodes, by inbox.
+        sums: The checksums that its first node reported last.
+        compared: The checksums that match the known inventory. An entry is None if that partition is uncertain.
+        room: The number of bytes that the store can accept.
     """
 
     __slots__ = ("compared", "id", "nodes", "room", "sums")
@@ -34,25 +34,25 @@ class RemoteStore:
 
     @property
     def first(self) -> str:
-        """The node that speaks for the store: the others may not know yet what it is fetching."""
+        """The node that represents the store. Its other nodes may not know yet what the store is fetching."""
         return min(self.nodes)
 
     def differing(self) -> list[int]:
-        """The parts of which it keeps something else than is known."""
+        """Return the partitions whose contents differ from the known inventory."""
         return [part for part, known in enumerate(self.compared) if known != self.sums[part]]
 
 
 class RemoteInventory:
-    """All stores that have been heard of.
+    """All known stores.
 
     Args:
-        own: the id of the node's own.
-        allowed: whether the node of an inbox may read an item.
+        own: The id of the local store.
+        allowed: Returns whether the node with an inbox may read an item.
 
     Attributes:
-        kept: for the key of each item of the own store, which stores keep it, and how. Those that do not are left out.
-        changed: the keys for which that has changed. Whoever has looked at them clears it.
-        came: stores that were not there before; cleared in the same way.
+        kept: For the key of each local item, its state in every store that keeps it.
+        changed: The keys whose entry in `kept` has changed. The caller clears it.
+        came: The stores that are new. The caller clears it.
     """
 
     def __init__(self, own: str, allowed: Callable[[str, Item], bool]) -> None:
@@ -72,11 +72,11 @@ class RemoteInventory:
 
     @property
     def nodes(self) -> int:
-        """How many nodes they have."""
+        """The number of nodes of all other stores."""
         return sum(len(store.nodes) for store in self)
 
     def hear(self, store: str, inbox: str) -> RemoteStore:
-        """A node of a store has said something."""
+        """Record that a node of a store has sent a message."""
         found = self._stores.get(store)
         if found is None:
             found = self._stores[store] = RemoteStore(store)
@@ -85,14 +85,14 @@ class RemoteInventory:
         return found
 
     def take(self, inbox: str, report: Report) -> RemoteStore:
-        """A node tells of its store."""
+        """Record a node's report about its store."""
         store = self.hear(report.store, inbox)
         if inbox == store.first:
             store.sums, store.room = report.sums or NOTHING, report.room
         return store
 
     def note(self, key: int, store: str, kept: ReplicaState, now: float) -> None:
-        """How a store keeps some content."""
+        """Record the state of an item in a store."""
         stores = self.kept.get(key)
         if stores is None or stores.get(store, ReplicaState.NOT) is kept:
             return
@@ -103,23 +103,23 @@ class RemoteInventory:
             self.refuse(key, store, now)
 
     def refuse(self, key: int, store: str, now: float) -> None:
-        """A store does not keep what it was asked to keep."""
+        """Record that a store did not keep a requested replica."""
         self._refused[store, key] = now + REFUSED_S
 
     def lose(self, inbox: str) -> None:
-        """Somebody says that a node has gone: it is, unless it answers the next question."""
+        """Mark a node as reportedly gone. It is forgotten unless it answers the next query."""
         for store in self:
             if inbox in store.nodes:
                 store.nodes[inbox] = MISSED - 1
 
     def ask(self) -> None:
-        """All nodes are asked: who does not answer has missed it."""
+        """Count a query to all nodes as missed until each node replies."""
         for store in self:
             for inbox in store.nodes:
                 store.nodes[inbox] += 1
 
     def miss(self, now: float) -> bool:
-        """Forgets the nodes that have missed too many questions. Returns whether others may be gone, too."""
+        """Forget the nodes that have missed too many queries. Return whether further nodes may be gone."""
         self._refused = {entry: until for entry, until in self._refused.items() if until > now}
         doubtful = False
         for store in list(self):
@@ -133,7 +133,7 @@ class RemoteInventory:
         return doubtful
 
     def speakers(self, stores: Iterable[str]) -> Mapping[str, str]:
-        """The inboxes of other stores that are there, by store."""
+        """Return the inbox of the representing node for each of these stores that is present."""
         return {store: self._stores[store].first for store in stores if store in self._stores}
 
     def choose(self, item: Item, count: int, now: float) -> Mapping[str, str]:

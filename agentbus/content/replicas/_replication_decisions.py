@@ -1,7 +1,7 @@
-"""What to do about one item of which there are too few copies, or too many. Pure.
+"""Decide what to do about an item with too few or too many copies. This module does no I/O.
 
-All nodes that keep it see much the same, and decide by the same order of stores. So one acts first, and the others only
-if that did not help.
+All nodes that keep an item have nearly the same view, and rank the stores in the same order. One node therefore acts
+first, and the others act only if that did not help.
 """
 
 from __future__ import annotations
@@ -13,28 +13,28 @@ from ._model import Adopt, Item, Release, ReplicaShortage, ReplicaState, weight
 from ._remote_inventory import RemoteInventory
 
 TURN_S = 5.0
-"""Seconds for which a store that keeps some content leaves it to the one before it to have copies made."""
+"""Seconds that a store waits for each higher-ranked store to request the missing copies."""
 SPARE_S = 600.0
 """Seconds for which there must have been too many copies, or no owner, before one is released."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicationOrder:
-    """Have copies made: the inboxes to ask, by store."""
+    """The decision to request replicas from these inboxes, which are given by store."""
 
     item: Item
     inboxes: Mapping[str, str]
 
 
 class ReplicationPlanner:
-    """One node's.
+    """Decides when one node requests, adopts or releases replicas.
 
     Args:
-        own: the id of its store.
-        stores: the others, and what all keep.
+        own: The id of the local store.
+        stores: The other stores and their inventories.
 
     Attributes:
-        waits: whether something will have to be done in a few seconds if nobody else does it.
+        waits: Whether this node must act in a few seconds unless another node does.
     """
 
     def __init__(self, own: str, stores: RemoteInventory) -> None:
@@ -49,16 +49,16 @@ class ReplicationPlanner:
         return self._since.keys()
 
     def forget(self, key: int) -> None:
-        """The own store does not keep it any more."""
+        """Forget an item that the local store no longer keeps."""
         self._since.pop(key, None)
 
     def decide(
         self, item: Item, now: float, *, sure: bool
     ) -> list[ReplicationOrder | Adopt | Release | ReplicaShortage]:
-        """What to do now.
+        """Return the actions that are due for an item.
 
         Args:
-            sure: whether all stores have just told what they keep. Only then something may be released.
+            sure: Whether all stores have just reported their inventories. Only then may a replica be released.
         """
         kept = self._stores.kept[item.key]
         owners = [store for store, how in kept.items() if how is ReplicaState.OWN]
@@ -76,8 +76,10 @@ class ReplicationPlanner:
         return self._lacks(item, kept, now)
 
     def _is_spare(self, item: Item, kept: Mapping[str, ReplicaState]) -> bool:
-        """Whether there are enough copies in stores that come before this one: owners, and then by weight. Those can't
-        find the same of themselves, even if each sees only some of the others."""
+        """Return whether enough higher-ranked stores keep the item. Owners rank first, and the others by weight.
+
+        Those stores cannot reach the same conclusion about themselves, even if each sees only some of the others.
+        """
         there = [store for store, how in kept.items() if how is not ReplicaState.COMING]
         there.sort(key=lambda store: (kept[store] is ReplicaState.OWN, weight(item.key, store)), reverse=True)
         return there.index(self._own) >= item.replicas
@@ -96,7 +98,7 @@ class ReplicationPlanner:
         missing = item.replicas - len(kept)
         chosen = self._stores.choose(item, missing, now)
         done: list[ReplicationOrder | Adopt | Release | ReplicaShortage] = []
-        if chosen:  # copies may still be kept for a smaller number, which the owner has raised since
+        if chosen:  # Existing replicas may still record a lower count, if the owner has raised it.
             know = kept if kept[self._own] is ReplicaState.OWN else ()
             done.append(ReplicationOrder(item, {**chosen, **self._stores.speakers(know)}))
         if len(chosen) < missing:

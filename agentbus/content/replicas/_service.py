@@ -1,4 +1,4 @@
-"""One node's part in the keeping of copies: it has them made for its own store, and keeps those of others."""
+"""The replication service of a node, which requests replicas of local content and keeps replicas for others."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ from ._protocol import ReplicaProtocol
 from ._store_sync import StoreSync
 
 COPIES_AT_ONCE = 4
-"""Copies that are fetched at the same time."""
+"""The number of replicas that are fetched concurrently."""
 
 
 LOOK_S = 5.0
-"""Seconds between two looks whether the store has changed."""
+"""Seconds between two checks for changes in the store."""
 TURN_S = 0.01
-"""Seconds for other work between two steps of a long one."""
+"""The minimum time between two ticks in seconds, which lets other tasks run."""
 Progress = Callable[[int, int], None]
 EARLY = 1024
-"""Messages that may wait for the first look into the store."""
+"""The maximum number of messages that wait for the first scan of the store."""
 
 
 class _ReplicaWaiter:
-    """Somebody waits for the copies of some content."""
+    """A caller that waits until some content has enough copies."""
 
     def __init__(self, root: Cid, progress: Progress | None) -> None:
         self._root = root
@@ -52,22 +52,22 @@ class _ReplicaWaiter:
 
 
 class Replicas:
-    """One for each node.
+    """Runs replication on one node.
 
-    Content that was added with ``replicas=3`` is kept in three stores, as long as so many are there. `put` returns when
-    it is in the own store; `enough` waits for the others. If there are too few stores, that is logged once, and copies
-    are made when more come. Where the node hosts a `Membership`, a loss is noticed at once, else within a minute.
+    Content that was added with ``replicas=3`` is kept in three stores, if that many exist. `put` returns once the local
+    store has the content, and `enough` waits for the other stores. A shortage of stores is logged once, and copies are
+    made when more stores appear. A node that hosts a `Membership` notices a lost store at once, and other nodes notice
+    it within a minute.
 
-    A copy stays until the owner has unpinned the content, and ten minutes more. A store takes copies until a tenth of
-    its room is left. Content with ``readers`` is copied only to nodes that are among them, for a copy is readable
-    there. Content of a group is encrypted, so any node may keep it. No copy is public, whatever the original is.
+    A replica stays until ten minutes after the owner has unpinned the content. A store accepts replicas until a tenth
+    of its space is left. Content with ``readers`` is copied only to nodes among those readers, because a replica is
+    readable where it is stored. Content of a group is encrypted, so any node may keep it. Replicas are never public.
 
     Args:
-        port: the node's.
-        store: opens the store. Called in threads.
-        exchange: fetches copies.
-        allowed: whether the sender of a message may read content that is in these trees.
-        used: whether the store has ever had anything.
+        store: Opens the store. It is called in threads.
+        exchange: Fetches replicas.
+        allowed: Returns whether the sender of a message may read content in these trees.
+        used: Returns whether the store has ever had content.
     """
 
     def __init__(
@@ -95,15 +95,15 @@ class Replicas:
         self._looks: asyncio.TimerHandle | None = None
         self._ticks: asyncio.TimerHandle | None = None
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     def open(self) -> None:
-        """Begins to answer others, and to look after copies. Call it once the bus is open."""
+        """Start to answer queries and to maintain replicas. The bus must be open."""
         self._talk.open()
         self._looks = self._bus.loop.call_later(LOOK_S, self._look_again)
 
     async def end(self) -> None:
-        """Answers no more, and ends what is being fetched."""
+        """Stop answering, and cancel all downloads."""
         self._talk.close()
         for timer in (self._looks, self._ticks):
             if timer is not None:
@@ -117,8 +117,11 @@ class Replicas:
         await self._copying.end()
 
     async def enough(self, root: Cid, progress: Progress | None = None) -> None:
-        """Returns when as many stores keep some content as `put` was told. `progress` is called with what `count` says
-        whenever that has changed. Raises `ContentNotFound` if it is not pinned here with ``replicas=2`` or more."""
+        """Wait until the content has the wanted number of copies.
+
+        `progress` receives the result of `count` whenever it changes. Raises `ContentNotFound` unless the content is
+        pinned in this store with ``replicas=2`` or more.
+        """
         await self._look(soon=True)
         if self._copies is None or not self.count(root)[1]:
             raise ContentNotFound(f"{root} is not in this store with replicas=2 or more: add it again")
@@ -132,7 +135,7 @@ class Replicas:
             del self._waiting[waits]
 
     def count(self, root: Cid) -> tuple[int, int]:
-        """How many stores keep some content, and how many are to; zeros if that is not known."""
+        """Return the current and the wanted number of copies, or zeros if they are unknown."""
         return (0, 0) if self._copies is None else self._copies.count(root)
 
     # -- the store -------------------------------------------------------------------------------------------------
@@ -154,14 +157,14 @@ class Replicas:
             self._begin(self._look())
 
     async def _look(self, *, soon: bool = False) -> None:
-        """Looks what the store keeps."""
+        """Scan the store, and then handle the messages that waited for the scan."""
         if await self._try(self._keeping.look(soon=soon)):
             early, self._early = self._early, []
             for take in early:
                 take()
 
     async def _try(self, work: Coroutine[Any, Any, None]) -> bool:
-        """Does something with the store. Returns whether that went well."""
+        """Run an operation on the store, and return whether it succeeded."""
         try:
             await work
         except (AgentBusError, OSError) as error:
@@ -193,18 +196,18 @@ class Replicas:
     # -- messages --------------------------------------------------------------------------------------------------
 
     def _later(self, take: Callable[[], None]) -> None:
-        """Does something after the first look into the store."""
+        """Defer a call until after the first scan of the store."""
         if len(self._early) < EARLY:
             self._early.append(take)
         if not self._keeping.busy:
             self._begin(self._look())
 
     def heard(self, inbound: Inbound) -> None:
-        """Takes a question that came before `open`."""
+        """Handle a query that arrived before `open`."""
         self._talk.asked_all(inbound)
 
     def asked(self, inbox: str, ask: InventoryQuery, store: str) -> None:
-        """A node asks what this store keeps."""
+        """Reply to a query about this store's inventory."""
         if self._copies is None:
             self._later(partial(self.asked, inbox, ask, store))
             return
@@ -214,13 +217,13 @@ class Replicas:
         self._tick()
 
     def reported(self, inbox: str, report: Report) -> None:
-        """A node has answered."""
+        """Handle the reply of a node."""
         if self._copies is not None:
             self._copies.reported(inbox, report, self._bus.loop.time())
             self._tick()
 
     def wanted(self, want: ReplicaRequest) -> None:
-        """A node wants copies in this store."""
+        """Handle a request to keep replicas in this store."""
         if self._copies is None:
             self._later(partial(self.wanted, want))
             return
@@ -232,15 +235,15 @@ class Replicas:
             self._begin(self._try(self._keeping.keep(item)))
 
     def changed(self, gone: str) -> None:
-        """A node has come or gone."""
+        """Handle a membership change."""
         if self._copies is not None:
             self._copies.changed(gone, self._bus.loop.time())
             self._tick()
 
-    # -- doing -----------------------------------------------------------------------------------------------------
+    # -- effects ---------------------------------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        """Does what is due."""
+        """Run the work that is due, and schedule the next tick."""
         copies, loop = self._copies, self._bus.loop
         if copies is None:
             return
@@ -274,13 +277,12 @@ class Replicas:
 
 
 class ReplicaFetcher:
-    """One node's.
+    """Fetches the replicas that other stores have requested, a few at a time.
 
     Args:
-        exchange: fetches them.
-        port: in whose name.
-        keep: puts a copy whose blocks are here on the shelf.
-        failed: told of a copy that can't be had.
+        port: The port in whose name blocks are requested.
+        keep: Called to store a replica after its blocks have arrived.
+        failed: Called when a replica cannot be fetched.
     """
 
     def __init__(
@@ -298,7 +300,7 @@ class ReplicaFetcher:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def fetch(self, items: Iterable[Item]) -> None:
-        """Fetches some more."""
+        """Queue replicas for download."""
         self._items.extend(items)
         while len(self._tasks) < min(COPIES_AT_ONCE, len(self._items)):
             task = self._port.bus.loop.create_task(self._run(), name=f"{self._port.source}: content: fetch copies")
@@ -318,7 +320,7 @@ class ReplicaFetcher:
                 await fetch.close()
 
     async def end(self) -> None:
-        """Fetches no more. What has come of a copy is there for the next time."""
+        """Stop fetching. Partial downloads stay in the store for the next attempt."""
         self._items.clear()
         for task in self._tasks:
             task.cancel()

@@ -1,4 +1,4 @@
-"""Brings what is in the own store to the machine that looks after it, and carries out what that decides."""
+"""Feed changes of the local store into the replication machine, and apply its decisions to the store."""
 
 from __future__ import annotations
 
@@ -12,19 +12,18 @@ from ._machine import ReplicationMachine
 from ._model import Changes, Item, ReplicaState
 
 SLICE = 200
-"""Items that are taken over in one go, so that other work is not held up."""
+"""The number of items to process before yielding to the event loop."""
 
 
 class StoreSync:
-    """One node's. Every method works in threads, one at a time, and raises what the store raises.
+    """Runs the store operations of replication in threads, one at a time. Methods raise the errors of the store.
 
     Args:
-        store: opens the store.
-        realm: whose copies.
-        make: makes the machine, once it is known which store this is.
+        store: Opens the store.
+        make: Creates the machine once the id of the store is known.
 
     Attributes:
-        copies: the machine; None before the first look.
+        copies: The machine, or None before the first scan.
     """
 
     def __init__(
@@ -40,11 +39,11 @@ class StoreSync:
 
     @property
     def busy(self) -> bool:
-        """Whether it is at work."""
+        """Whether an operation is running."""
         return self._lock.locked()
 
     async def look(self, *, soon: bool = False) -> None:
-        """Looks what the store keeps; see `ReplicaStore.look`."""
+        """Scan the store for changes. See `ReplicaStore.look`."""
         async with self._lock:
             if self._shelf is None:
                 store = await asyncio.to_thread(self._store)
@@ -65,7 +64,7 @@ class StoreSync:
                 await asyncio.sleep(0)
 
     async def keep(self, item: Item) -> None:
-        """A copy has come, or is kept for another owner."""
+        """Store a replica that has arrived, or that has a new owner."""
         async with self._lock:
             if self._shelf is not None and self.copies is not None:
                 kept = await asyncio.to_thread(self._shelf.keep, item)
@@ -73,7 +72,7 @@ class StoreSync:
                     self.copies.keep(item, kept, self._loop.time())
 
     async def release(self, item: Item) -> None:
-        """Keeps a copy no more."""
+        """Release a replica, and scan the store again."""
         async with self._lock:
             if self._shelf is not None:
                 await asyncio.to_thread(self._shelf.release, item)
