@@ -1,6 +1,7 @@
-"""The connection of one node: frames, typed messages out and in, pending calls, durable streams.
+"""A node's connection to its realm: frames, typed messages, open requests and durable streams.
 
-It knows nothing of agents and of bidding. What they keep for each node hangs on `bus.Bus.shared`.
+Start with `_bus`, which connects the parts, and `_port`, through which agents send. This package knows nothing about
+agents or bidding. Higher layers keep their per-node state in `Bus.shared`.
 """
 
 __all__: list[str] = []

@@ -1,11 +1,11 @@
-"""Requests that a node has accepted and not answered yet.
+"""Heartbeats and cancellation for the requests that a node has accepted and not answered yet.
 
-Their requesters get signs of life, and can say that nobody waits any more. Then a handler is cancelled, and a request
-in a queue is never begun. Only requesters that ask for it in their frame get signs: see `Asking`.
+Callers receive heartbeats, and can report that they have stopped waiting. The handler is then cancelled, or the queued
+request is never started. Only callers that ask for heartbeats in their frame get them; see `RequestOptions`.
 
-A sign comes 25 to 50 ms after a request, then each second. So a quick answer costs no message more, and next to no
-time: nothing is noted of a request before its first sign. One sign speaks of all requests of a node to an agent. Its
-reply subject lets the broker say that the requester's node has gone.
+The first heartbeat is sent 25 to 50 ms after a request arrives, and then one every second. Nothing is recorded about a
+request before its first heartbeat, so a quick reply costs no extra message and almost no time. One heartbeat covers all
+requests from one node to one agent. It has a reply subject, so that the broker reports when the caller's node is gone.
 """
 
 from __future__ import annotations
@@ -26,49 +26,48 @@ from ._request_call import ControlPort
 from ._serialization import Credit, Frame, Left, Signs
 
 FIRST_S = 0.025
-"""Seconds between two looks while there are new requests."""
+"""Seconds between two checks while there are new requests."""
 BEAT_S = 1.0
-"""Seconds between two signs."""
+"""Seconds between two heartbeats."""
 DESERTED_S = 2.5
-"""Seconds for which the broker has to say that a requester's node is gone: it may only have lost its link."""
+"""Seconds for which the broker must report a caller's node as gone. The node may only be reconnecting."""
 LATE_S = 1.0
-"""Seconds by which a look must be late for the event loop to have stood still."""
+"""A check that is late by this many seconds means that the event loop was blocked."""
 LONG_S = 3.0
-"""The deadline of a handler that may run so many seconds is noted at the first look at it: few run until then."""
+"""A handler deadline of at least this many seconds is scheduled only at the first check. Few handlers run that long."""
 AT_ONCE = 8192
-"""Requests of which one sign speaks."""
+"""The maximum number of requests in one heartbeat."""
 
 Key = tuple[str, str, int, int]
-"""A request at an agent: the agent's name, the requester's, the life of the requester's node, the number."""
+"""Identifies a request by the agent's name, the caller's name, the caller's epoch and the sequence number."""
 Accepted = tuple[Inbound, int, "HandlerTask | None"]
-"""A request: its frame, its place there, and the task that its handler runs in; None: it waits."""
+"""A request's frame, its index in the frame, and its handler's task, which is None while the request is queued."""
 
 
 class RequestAcceptor(Protocol):
-    """What takes requests: a worker.
+    """A worker that accepts requests.
 
     Attributes:
-        watched: whether a look at its new requests is due soon.
+        watched: Whether a check of the worker's new requests is scheduled.
     """
 
     watched: bool
 
     @property
     def port(self) -> ControlPort:
-        """The agent's."""
+        """The agent's port."""
         ...
 
     def accepted(self) -> Iterator[Accepted]:
-        """All requests that it has not answered."""
+        """Yield all requests that the worker has not answered."""
         ...
 
     def running(self) -> Iterator[HandlerTask]:
-        """The tasks of its handlers."""
+        """Yield the tasks of the worker's handlers."""
         ...
 
 
 def key_of(port: ControlPort, inbound: Inbound, index: int) -> Key:
-    """Identifies a request."""
     frame = inbound.frame
     return port.source, frame.source, frame.epoch, frame.sequence + index
 
@@ -78,28 +77,32 @@ def _takes_signs(inbound: Inbound) -> bool:
 
 
 class OpenReplyStream(Protocol):
-    """An answer in parts that is being given. `parts` counts them."""
+    """A streaming reply that is being sent. `parts` counts its chunks."""
 
     parts: int
 
     def credit(self, until: int) -> None:
-        """Its reader takes more."""
+        """Raise the credit, because the reader is ready for more chunks."""
         ...
 
     def close(self) -> None:
-        """Its handler has ended."""
+        """Called when the handler has ended."""
         ...
 
 
 class HandlerTask:
-    """A worker's task, and the request whose handler runs in it.
+    """A worker's task, and the request that the task is handling.
+
+    A task handles many requests in turn. This class cancels only the current handler, and withdraws the cancellation
+    afterwards, so that the task can go on.
 
     Attributes:
-        rang: whether it has cancelled the handler: the deadline has passed, or nobody waits any more.
-        ends_s: the deadline, until it is noted; else 0.
-        until_s: the deadline, where the parts of an answer have moved it; else 0.
-        port, inbound, index: the agent's port, the request's frame and its place there; no frame between two requests.
-        speech: its answer in parts, if it gives one.
+        rang: Whether the handler was cancelled because its deadline passed or its caller stopped waiting.
+        ends_s: The deadline while it is not scheduled yet; otherwise 0.
+        until_s: The extended deadline, if chunks of the reply have moved it; otherwise 0.
+        port: The agent's port.
+        inbound, index: The request's frame and its index there. `inbound` is None between two requests.
+        speech: The streaming reply, if there is one.
     """
 
     __slots__ = ("_bucket", "ends_s", "inbound", "index", "port", "rang", "speech", "task", "until_s")
@@ -117,13 +120,13 @@ class HandlerTask:
         self._bucket: Bucket | None = None
 
     def note(self) -> None:
-        """Has the handler cancelled at `ends_s`, unless that is 0."""
+        """Schedule the handler's cancellation for `ends_s`, unless that is 0."""
         if self.ends_s:
             self._bucket = self.port.deadlines.add(self, self.ends_s)
             self.ends_s = 0.0
 
     def end(self) -> None:
-        """The handler has ended. It must be called before the next one begins, which would be cancelled otherwise."""
+        """Clean up after a handler. Without this call, the old deadline would cancel the next handler."""
         self.inbound = None
         self.ends_s = 0.0
         if self.rang:  # a handler that ignores its cancellation has an outcome, which counts
@@ -137,24 +140,24 @@ class HandlerTask:
             self.until_s = 0.0
 
     def is_at(self, key: Key) -> bool:
-        """Whether the handler of that request runs."""
+        """Return whether the task is handling the request `key`."""
         return self.inbound is not None and key_of(self.port, self.inbound, self.index) == key
 
     def expire(self) -> None:
-        """The deadline has passed, unless it was moved."""
+        """Cancel the handler, unless its deadline was extended."""
         if self.until_s > self.task.get_loop().time():
             self._bucket = self.port.deadlines.add(self, self.until_s)
         else:
             self.stop()
 
     def stop(self) -> None:
-        """Cancels the handler: nobody waits any more."""
+        """Cancel the handler, because its caller has stopped waiting."""
         if not self.rang:
             self.rang = True
             self.task.cancel()
 
     def reset(self) -> bool:
-        """Takes the cancellation back, if it rang; returns whether it did."""
+        """Withdraw a cancellation by `stop`. Return whether there was one."""
         if not self.rang:
             return False
         self.rang = False
@@ -163,15 +166,15 @@ class HandlerTask:
 
 
 class PendingRequests:
-    """One node's.
+    """Sends heartbeats for a node's accepted requests, and cancels the requests whose callers have left.
 
     Args:
-        node: the node's name.
-        loop: its event loop.
+        node: The node's name.
+        loop: The node's event loop.
 
     Attributes:
-        gone: requests that wait in a queue, and whose requester has left. A worker takes them out as their turn comes.
-        on_late: called with the seconds for which the event loop stood still while there were requests.
+        gone: Queued requests whose caller has left. A worker removes each key when it reaches the request.
+        on_late: Called with the seconds for which the event loop was blocked while requests were pending.
     """
 
     __slots__ = (
@@ -193,14 +196,14 @@ class PendingRequests:
         self._node = node
         self._loop = loop
         self._workers: dict[RequestAcceptor, None] = {}
-        self._known: dict[Key, HandlerTask | None] = {}  # those that a sign has spoken of, and answers in parts
+        self._known: dict[Key, HandlerTask | None] = {}  # requests with a heartbeat, and streaming replies
         self.gone: dict[Key, None] = {}
-        self._deserted: dict[str, tuple[float, float]] = {}  # by inbox: when it was first and last said to be gone
+        self._deserted: dict[str, tuple[float, float]] = {}  # by inbox: the first and last report that it is gone
         self._context = copy_context()
-        self._looks = (float("-inf"), float("-inf"))  # the one before the last, and the last
+        self._looks = (float("-inf"), float("-inf"))  # the times of the last two checks
         self._beat_s = 0.0
         self._timer: asyncio.Handle | None = None
-        self._due_s = 0.0  # the timer's; uvloop gives none for less than half a millisecond
+        self._due_s = 0.0  # kept here, because uvloop's handle has no time for delays under 0.5 ms
         self.on_late: Callable[[float], None] = lambda _: None
 
     def __len__(self) -> int:
@@ -210,30 +213,30 @@ class PendingRequests:
     # -- the worker's side -----------------------------------------------------------------------------------------
 
     def watch(self, worker: RequestAcceptor) -> None:
-        """A worker has got new requests."""
+        """Schedule a check of a worker that has received new requests."""
         worker.watched = True
         self._workers[worker] = None
         self._look_in(FIRST_S)
 
     def tell_soon(self) -> None:
-        """Gives the next sign now, not after a second."""
+        """Send the next heartbeat now instead of within a second."""
         self._beat_s = self._loop.time()
         self._look_in(0.0)
 
     def speaks(self, key: Key, handling: HandlerTask) -> None:
-        """That request is answered in parts, so its requester can be heard before the first sign."""
+        """Register a streaming reply at once, so that credit and cancellation work before the first heartbeat."""
         self._known[key] = handling
 
     def close(self) -> None:
-        """Gives no further sign."""
+        """Stop sending heartbeats."""
         if self._timer is not None:
             self._timer.cancel()
         self._workers.clear()
 
-    # -- the requester's side --------------------------------------------------------------------------------------
+    # -- messages from callers -------------------------------------------------------------------------------------
 
     def left(self, frame: Frame) -> None:
-        """Cancels the handlers of requests that their requesters gave up. Raises `SchemaMismatch`."""
+        """Cancel the handlers of requests that their callers have abandoned. Raises `SchemaMismatch`."""
         for payload in frame.payloads:
             try:
                 told = Left.FromString(payload)
@@ -244,7 +247,7 @@ class PendingRequests:
                 self._stop(key, self._known.pop(key))
 
     def credit(self, frame: Frame) -> None:
-        """Readers take more parts. Raises `SchemaMismatch`."""
+        """Pass the readers' new credit to their streaming replies. Raises `SchemaMismatch`."""
         for payload in frame.payloads:
             try:
                 told = Credit.FromString(payload)
@@ -256,8 +259,8 @@ class PendingRequests:
                 handling.speech.credit(told.until)
 
     def _stop(self, key: Key, handling: HandlerTask | None) -> None:
-        """Cancels a request's handler. `handling` is where it ran at the last sign; None: it waited then."""
-        if handling is None:  # it may have begun
+        """Cancel a request. `handling` is its task as of the last heartbeat, or None if it was queued then."""
+        if handling is None:  # the handler may have started since
             running = (each for worker in self._workers for each in worker.running())
             handling = next((each for each in running if each.is_at(key)), None)
         if handling is None:
@@ -265,7 +268,7 @@ class PendingRequests:
         elif handling.is_at(key):
             handling.stop()
 
-    # -- signs -----------------------------------------------------------------------------------------------------
+    # -- heartbeats ------------------------------------------------------------------------------------------------
 
     def _look_in(self, seconds: float) -> None:
         when_s = self._loop.time() + seconds
@@ -273,11 +276,12 @@ class PendingRequests:
             if self._due_s <= when_s:
                 return
             self._timer.cancel()
-        # With the context of the node's start: that of a requester within this process would stay alive with the timer.
+        # Use the context of the node's start. Otherwise the timer would keep a local caller's context alive.
         self._timer, self._due_s = self._loop.call_at(when_s, self._look, context=self._context), when_s
 
     def _look(self) -> None:
-        """Tells of requests that came between the last two looks; each second, of all but those that came since."""
+        """Send heartbeats for the requests that arrived between the last two checks, and once a second for all older
+        ones."""
         now = self._loop.time()
         if self._timer is not None and now - self._due_s > LATE_S:
             self.on_late(now - self._due_s)
@@ -306,7 +310,7 @@ class PendingRequests:
                     gone[key] = None
                     continue
                 if inbound.received_s > until:
-                    worker.watched = True  # it is told of at the next look
+                    worker.watched = True  # the next check sends its heartbeat
                 elif inbound.received_s > since:
                     known[key_of(worker.port, inbound, index)] = handling
                     self._note(told, worker.port, inbound, index, handling)
@@ -322,14 +326,14 @@ class PendingRequests:
         for (port, inbox), lists in told.items():
             self._tell(port, inbox, lists)
         if any(worker.watched for worker in self._workers):
-            # A long queue takes long to look through, so it is looked at less often.
+            # A long queue is slow to scan, so it is checked less often.
             self._look_in(max(FIRST_S, 20 * (self._loop.time() - now)))
         elif self._workers:
             self._look_in(max(FIRST_S, self._beat_s - now))
 
     @staticmethod
     def _signed(worker: RequestAcceptor) -> Iterator[Accepted]:
-        """The requests whose senders take signs."""
+        """Yield the requests whose callers accept heartbeats."""
         for inbound, index, handling in worker.accepted():
             if _takes_signs(inbound):
                 yield inbound, index, handling
@@ -358,11 +362,11 @@ class PendingRequests:
     def _tell(self, port: ControlPort, inbox: str, lists: _HeartbeatColumns) -> None:
         waiting, begun, parts = lists
         signs = Signs(node=self._node, waiting=waiting, begun=begun, parts=parts if any(parts) else ())
-        with suppress(AgentBusError):  # there is no link: the next sign will do
+        with suppress(AgentBusError):  # disconnected; the next heartbeat replaces this one
             port.notify(inbox, signs, partial(self._nobody, inbox))
 
     def _nobody(self, inbox: str) -> None:
-        """The broker says that nobody listens to that inbox."""
+        """Handle the broker's report that a caller's inbox has no subscriber."""
         now = self._loop.time()
         first, last = self._deserted.pop(inbox, (now, now))
         if now - last > 2 * BEAT_S:
@@ -377,4 +381,4 @@ class PendingRequests:
 
 
 _HeartbeatColumns = tuple[list[int], list[int], list[int]]
-"""The numbers of requests that wait, those that have begun, and how many parts these have."""
+"""The numbers of queued requests, the numbers of started requests, and the chunk counts of the started ones."""

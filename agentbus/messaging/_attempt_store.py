@@ -1,8 +1,8 @@
-"""Attempts at durable events, stored for all nodes of a durable name in the realm's stream ``agentbus_{realm}_seen``.
+"""Stores the attempts at durable events in the stream ``agentbus_{realm}_seen``, for all nodes of a durable name.
 
-A consumer has `PAGES` pages; an event's number says which is its. A node writes a page under its own name, by compare
-and set among all nodes, so the newest page holds what all have written. Pages are bounded: the event that was tried
-least recently is forgotten first, and may then be tried more often than its limit says, never less.
+A consumer has `PAGES` pages, and an event's sequence number selects its page. A node writes a page under its own name,
+with compare-and-set across all nodes, so the newest version includes what every node has written. A full page forgets
+the event that was tried least recently. That event may then be tried more often than its limit, but never less often.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from ._retry_policy import Attempts, Event, decode_page, encode_page
 
 PAGES = 64
 ENTRIES = 128
-"""Events on a page at most."""
+"""The maximum number of events on a page."""
 TRIES = 64
-"""Writes of others that may come before one's own."""
+"""How often a write is tried while other nodes write first."""
 LONG_AGO = 50
-"""Deliveries after which an event of which nothing is known has been forgotten, and not merely waited."""
+"""After this many deliveries, an event without an entry is assumed to have been pushed off its page."""
 
 
 class _Page:
-    """One page as this node knows it.
+    """This node's copy of one page.
 
     Attributes:
-        revision: its number in the stream; None: not read yet.
-        entries: the events that are not settled.
-        settled: those that this node has settled, and that are still on the page in the stream.
+        revision: The page's sequence number in the stream; None if it has not been read yet.
+        entries: The events that are not settled.
+        settled: The events that this node has settled, but that the stored page still lists.
     """
 
     __slots__ = ("entries", "lock", "revision", "settled")
@@ -43,20 +43,20 @@ class _Page:
         self.lock = asyncio.Lock()
 
     def stands(self, entries: dict[Event, Attempts], revision: int) -> None:
-        """That is the page in the stream now."""
+        """Update the copy from the page that the stream holds now."""
         self.revision = revision
         self.settled &= entries.keys()
         self.entries = {event: known for event, known in entries.items() if event not in self.settled}
 
 
 class AttemptStore:
-    """The attempts at the events of one consumer.
+    """Reads and writes the attempts at the events of one consumer.
 
     Args:
-        bus: the node's.
-        stream: the stream's name.
-        consumer: the consumer's name.
-        ensure: makes the stream unless it is there.
+        bus: The node's bus.
+        stream: The stream's name.
+        consumer: The consumer's name.
+        ensure: Creates the stream if it does not exist.
     """
 
     def __init__(self, bus: Bus, stream: str, consumer: str, ensure: Callable[[], Awaitable[None]]) -> None:
@@ -68,11 +68,11 @@ class AttemptStore:
         self._writes = 0
 
     async def of(self, job: Job, limit: int) -> Attempts:
-        """The attempts before this delivery. Raises `StorageFailed`, `NotConnected`.
+        """Return the attempts before this delivery. Raises `StorageFailed`, `NotConnected`.
 
         Args:
-            job: the delivery.
-            limit: attempts that are charged at most.
+            job: The delivery.
+            limit: The maximum number of charged attempts.
         """
         if job.attempt == 1:
             return Attempts()
@@ -86,7 +86,7 @@ class AttemptStore:
         return known or Attempts()
 
     async def save(self, job: Job, attempts: Attempts) -> None:
-        """Stores the attempts so far. Raises `StorageFailed`, `NotConnected`."""
+        """Store the attempts so far. Raises `StorageFailed`, `NotConnected`."""
         event, page = _event(job), self._page(job)
         async with page.lock:
             if page.revision is None:
@@ -104,10 +104,10 @@ class AttemptStore:
                 else:
                     page.stands(entries, revision)
                     return
-        raise StorageFailed(f"{self._consumer}: other nodes always wrote first")
+        raise StorageFailed(f"{self._consumer}: the attempt was not recorded, because other nodes kept writing first")
 
     def forget(self, job: Job) -> None:
-        """The event is settled: the next write of its page leaves it out."""
+        """Mark the event as settled, so that the next write of its page omits it."""
         page = self._pages.get(job.sequence % PAGES)
         if page is not None and page.entries and page.entries.pop(event := _event(job), None) is not None:
             page.settled.add(event)

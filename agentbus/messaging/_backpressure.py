@@ -1,11 +1,11 @@
-"""Messages that want no answer, on their way to one agent: the sender keeps pace with it, and notices that it is gone.
+"""Backpressure for one-way messages to an agent. The sender keeps pace with the agent, and notices when it is gone.
 
-A broker closes the connection of a client that reads too slowly, and the waiting messages are lost. So after each
-`STEP` bytes the sender asks the agent's node for an answer, which arrives only after these bytes were read. It waits
-while the answer before is missing. At most two steps and one message are on their way.
+A broker disconnects a client that reads too slowly, and the waiting messages are lost. So the sender pings the agent's
+node after every `STEP` bytes. The reply proves that the node has read those bytes. The sender waits while the previous
+ping is unanswered, so at most two steps and one message are in flight.
 
-It asks at the first message, too, and then every `CHECK_S` while there are more. If the broker says that nobody
-listens, the messages since the last answer are lost, and counted.
+The sender also pings at the first message, and then every `CHECK_S` while it keeps sending. If the broker reports no
+subscriber, the messages since the last reply are counted as lost.
 """
 
 from __future__ import annotations
@@ -19,19 +19,22 @@ from ._ping import PingCall
 from ._request_call import ControlPort, RequestCall
 
 STEP = 512 * 1024
-"""Bytes after which a sign is asked for."""
+"""Bytes between two pings."""
 PATIENCE_S = 30.0
-"""Seconds after which a sign is not waited for any longer."""
+"""Seconds to wait for the reply to a ping."""
 CHECK_S = 5.0
-"""Seconds after which a sign is asked for at the next message."""
+"""Seconds after which the next message triggers a ping."""
 
 
 class SendWindow:
-    """The messages of one sender that are on their way to one agent.
+    """Limits the bytes in flight from one sender to one agent.
 
     Args:
-        port: the sender's.
-        to: the agent's name.
+        port: The sender's port.
+        to: The agent's name.
+        loop: The node's event loop.
+        calls: The node's open calls.
+        on_unheard: Called with the agent's name and the number of messages that had no subscriber.
     """
 
     __slots__ = ("_asked_s", "_asking", "_calls", "_loop", "_on_unheard", "_port", "_to", "_unasked", "_unheard")
@@ -55,7 +58,7 @@ class SendWindow:
         self._unheard = 0
 
     def sent(self, size: int) -> bool:
-        """A message of that size is on its way. Returns whether to `keep_pace` before the next."""
+        """Count a message of `size` bytes. Return whether the sender must await `keep_pace` before the next one."""
         self._unasked += size
         self._unheard += 1
         if self._unasked >= STEP:
@@ -65,10 +68,10 @@ class SendWindow:
         return False
 
     async def keep_pace(self) -> None:
-        """Returns when more may be sent."""
+        """Wait until more may be sent."""
         while self._asking is not None:
             await asyncio.wait((self._asking.future,))
-        if self._unasked >= STEP:  # else another call has asked meanwhile
+        if self._unasked >= STEP:  # otherwise another task has sent the ping meanwhile
             self._ask()
 
     def _ask(self) -> None:
@@ -78,11 +81,11 @@ class SendWindow:
         self._port.ping(self._asking)
 
     def check_no_more(self) -> None:
-        """The agent's node is of an earlier release, and counts each question as a message that it can't handle."""
+        """Stop the periodic pings. A node of an older release counts each ping as a message that it cannot handle."""
         self._asked_s = float("inf")
 
     def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """The sign has come, or never will."""
+        """Handle the end of a ping."""
         self._asking = None
         call.end()
         self._calls.remove(call)

@@ -1,10 +1,10 @@
-"""Lanes: messages of one type from one sender to one subject, collected until their frame is complete. Pure.
+"""Collects messages of one type from one sender to one subject until their frame is complete. Does no I/O.
 
-A frame ends when its bytes or its messages reach the limit, or when the turn of the event loop ends. There is no
-timer, so collecting adds no latency beyond the turn.
+A frame is complete when it reaches its size limit or when the loop iteration ends. There is no timer, so batching adds
+no latency beyond the iteration.
 
-Messages share a frame because an envelope for each costs a parse, an allocation and a NATS message each. For the same
-reason a request's deadline is in a column of the frame: a NATS header would need a NATS message for each request.
+Messages share a frame because a separate envelope would cost each of them a parse, an allocation and a NATS message.
+For the same reason, a request's deadline is in a column of the frame and not in a NATS header.
 """
 
 from __future__ import annotations
@@ -17,43 +17,43 @@ from ._call_registry import RequestCall
 from ._serialization import NO_CAUSE, Cause, Frame, RequestOptions, cause_bytes
 
 FRAME_BYTES = 64 * 1024
-"""Size at which a frame is complete, its columns included, in bytes; less if the broker takes less."""
+"""The maximum size of a batched frame in bytes, including its columns. A broker's lower limit takes precedence."""
 MESSAGE_BYTES = 4
-"""Most bytes that a message adds to a frame beside its payload, without columns."""
+"""The maximum bytes that a message adds to a frame besides its payload and its column entries."""
 DEADLINE_BYTES = 5
 ANSWER_BYTES = 10
 TRACE_BYTES = 2
 SOURCE_BYTES = 4
 PART_BYTES = 5
-"""Most bytes of an entry of each column; of a trace without its text."""
+"""The maximum bytes of one entry in each column. A trace's text is counted separately."""
 ENTRY_BYTES = MESSAGE_BYTES + DEADLINE_BYTES + ANSWER_BYTES + TRACE_BYTES + PART_BYTES
-"""Most bytes that a message adds beside its payload and the texts of its cause."""
+"""The maximum bytes that a message adds besides its payload and the strings of its cause."""
 PART_ENTRY_BYTES = MESSAGE_BYTES + ANSWER_BYTES + PART_BYTES
-"""Most bytes that a part adds beside its payload."""
+"""The maximum bytes that a chunk adds besides its payload."""
 HEAD_BYTES = 160
-"""Most bytes of a frame beside its type, source and messages: its numbers, and one entry of each column."""
+"""The maximum bytes of a frame's numbers and one entry of each column, without its type, source and messages."""
 
 
 class MessageBatch:
-    """Messages on their way into one frame.
+    """The messages that are collected for one frame. The batch is reused for the next frame.
 
     Args:
-        subject: the subject to send them to.
-        type_name: the full name of their type.
-        source: the sender.
-        hops: how many messages caused one another before them.
-        max_payload: the most bytes that the broker takes; a frame never grows beyond it.
-        sealing: the most bytes that a signature adds.
-        asking: of requests, what their sender understands beside one whole answer.
-        node: of answers in parts, the node that sends them.
+        subject: The subject to send the frame to.
+        type_name: The full name of the messages' type.
+        source: The sender.
+        hops: The length of the chain of messages that caused these messages.
+        max_payload: The broker's limit in bytes, which a frame never exceeds.
+        sealing: The maximum bytes that a signature adds.
+        asking: For requests, what the caller accepts besides one whole reply.
+        node: For streaming replies, the node that sends them.
 
     Attributes:
-        size: bytes of the present frame; 0 without messages.
-        limit: the most of them.
-        room: the most of them after a message without a cause that takes no entry in any column.
-        open: the same if the present frame has messages without causes and traces; else 0.
-        thread: where the present frame was begun.
-        encode: makes an event's bytes. As a method of the message, Python would look for it among the fields first.
+        size: The bytes collected so far; 0 if the batch is empty.
+        limit: The maximum of `size`.
+        room: The maximum of `size` after adding a message that has no cause and no column entries.
+        open: Equal to `room` if the batch has messages, but no causes or traces; otherwise 0.
+        thread: The thread that started the current frame.
+        encode: Serializes an event. It is cached, because a method lookup on a message searches the fields first.
     """
 
     __slots__ = (
@@ -106,7 +106,6 @@ class MessageBatch:
         self.clear()
 
     def clear(self) -> None:
-        """Nothing is gathered any more."""
         self.payloads: list[bytes] = []
         self.deadlines: list[int] = []
         self.traces: list[str] = []
@@ -118,14 +117,14 @@ class MessageBatch:
         self.size = self.open = 0
 
     def fits(self, payload: bytes, cause: Cause | str = "") -> bool:
-        """Whether the payload goes into the frame that is being gathered; into an empty one anything goes."""
+        """Return whether the payload fits into the current frame. Any payload fits into an empty one."""
         if not self.payloads:
             return True
         size = self.size + len(payload) + ENTRY_BYTES
         return (size + cause_bytes(cause) if cause else size) <= self.limit
 
     def add(self, payload: bytes, cause: Cause | str) -> bool:
-        """Adds a message to the present frame. Returns whether there is one with room for it."""
+        """Add a message to a started frame. Return False if there is no such frame or it has no room."""
         payloads = self.payloads
         if not payloads or (size := self.size + len(payload) + ENTRY_BYTES) > self.limit:
             return False
@@ -139,7 +138,7 @@ class MessageBatch:
         return True
 
     def put(self, payload: bytes, cause: Cause | str = "") -> bool:
-        """Puts a message in; returns whether it is the frame's first. A cause that is a text is a trace alone."""
+        """Add a message without a size check, and return whether it is the first. A `cause` string is only a trace."""
         payloads = self.payloads
         payloads.append(payload)
         self.size += len(payload) + MESSAGE_BYTES
@@ -153,7 +152,7 @@ class MessageBatch:
         return len(payloads) == 1
 
     def _caused(self, cause: Cause | str) -> str:
-        """Says what caused the last message. Returns the trace."""
+        """Record the cause of the last message, and return its trace."""
         causes = self.causes
         if isinstance(cause, str):
             trace, cause = cause, NO_CAUSE
@@ -172,7 +171,7 @@ class MessageBatch:
         return trace
 
     def add_request(self, payload: bytes, deadline_ms: int, call: RequestCall) -> bool:
-        """Adds a request without a cause to the present frame. Returns whether there is one with room for it."""
+        """Like `add`, for a request without a cause."""
         payloads = self.payloads
         if not payloads or (size := self.size + len(payload) + ENTRY_BYTES) > self.limit or self.traces or self.causes:
             return False
@@ -183,8 +182,7 @@ class MessageBatch:
         return True
 
     def add_answer(self, payload: bytes, sequence: int) -> bool:
-        """Adds an answer to request number `sequence` to the present frame. Returns whether there is one with room for
-        it."""
+        """Like `add`, for the reply to request number `sequence`."""
         payloads = self.payloads
         if not payloads or (size := self.size + len(payload) + ENTRY_BYTES) > self.limit:
             return False
@@ -194,14 +192,14 @@ class MessageBatch:
         return True
 
     def ask(self, payload: bytes, cause: Cause | str, deadline_ms: int, call: RequestCall) -> bool:
-        """Puts a request in."""
+        """Like `put`, for a request."""
         self.deadlines.append(deadline_ms)
         self.calls.append(call)
         self.size += DEADLINE_BYTES
         return self.put(payload, cause)
 
     def answer(self, payload: bytes, sequence: int) -> bool:
-        """Puts an answer to request number `sequence` in."""
+        """Like `put`, for the reply to request number `sequence`."""
         self.answers.append(sequence)
         payloads = self.payloads
         payloads.append(payload)
@@ -209,8 +207,7 @@ class MessageBatch:
         return len(payloads) == 1
 
     def add_part(self, payload: bytes, sequence: int, number: int) -> bool:
-        """Adds part `number` of the answer to request `sequence` to the present frame. Returns whether there is one
-        with room for it."""
+        """Like `add`, for chunk `number` of the reply to request `sequence`."""
         payloads = self.payloads
         if not payloads or (size := self.size + len(payload) + PART_ENTRY_BYTES) > self.limit:
             return False
@@ -221,14 +218,16 @@ class MessageBatch:
         return True
 
     def begin_part(self, payload: bytes, sequence: int, number: int) -> None:
-        """Puts the first part into an empty frame."""
+        """Put the first chunk into an empty batch."""
         self.parts.append(number)
         self.size += PART_BYTES
         self.answer(payload, sequence)
 
     def absorb(self, other: MessageBatch) -> bool:
-        """Takes over the answers of another agent of this node to the same node, if type and hops are the same.
-        Returns whether there was room for them."""
+        """Take over the replies of another agent of this node, and return whether they fit.
+
+        Both batches must have the same subject, type and hops.
+        """
         before, more = len(self.payloads), len(other.payloads)
         named = 0 if self.sources else before * (len(self.source) + SOURCE_BYTES)
         size = self.size + named + other.size + more * (len(other.source) + SOURCE_BYTES)
@@ -245,7 +244,7 @@ class MessageBatch:
         return True
 
     def take(self, epoch: int, sequence: int, time_us: int) -> tuple[Frame, list[RequestCall]]:
-        """Completes the frame. Returns it, and the calls that wait for answers to its messages, in order."""
+        """Empty the batch. Return its frame, and the calls that wait for replies to its messages, in order."""
         payloads, traces, calls = self.payloads, self.traces, self.calls
         frame = Frame(
             self.type_name,
@@ -269,7 +268,7 @@ class MessageBatch:
 
 
 def joined(lanes: Iterable[MessageBatch]) -> list[MessageBatch]:
-    """Lanes that have gathered messages, the answers of several agents to one node in one of them where they fit."""
+    """Return the batches that have messages. Replies of several agents to one node are merged where they fit."""
     left: list[MessageBatch] = []
     first: dict[tuple[str, str, int, str], MessageBatch] = {}
     for lane in lanes:

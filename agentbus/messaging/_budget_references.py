@@ -1,7 +1,7 @@
-"""What pays for messages: a budget's name, and whose it is. Pure.
+"""References to the budget that pays for a message. Does no I/O.
 
-A budget's name says nothing without its owner: two agents may have budgets of one name. Mostly the owner is the sender
-of the first message, which is known anyway, so that nothing but the name travels.
+Two agents may have budgets of the same name, so a reference also needs the owner. Usually the owner is the sender of
+the chain's first message, which the receiver knows already. Then only the name is sent.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from typing import NamedTuple
 
 
 class Payment(NamedTuple):
-    """A budget that pays for a message, and for all that follows from it.
+    """Names the budget that pays for a message and for all messages that it causes.
 
     Attributes:
-        name: the budget's.
-        owner: the agent or node that has set it; empty: the sender of the first message of the chain.
-        turn: what a budget for turns takes for one turn: the id of the message that the owner handled, or one that was
-            made for the payment; empty: the id of the first message of the chain.
-        keeper: the node that has signed it, and keeps the budget; empty: it is not signed.
-        since_s: the hour in which it was signed, seconds since 1970.
-        signature: over all of that.
+        name: The budget's name.
+        owner: The agent or node that set the budget; empty for the sender of the chain's first message.
+        turn: Identifies the turn, for a per-turn budget. It is the id of the message that the owner handled, or an id
+            created for this payment; empty for the id of the chain's first message.
+        keeper: The node that signed the payment and keeps the budget; empty if the payment is unsigned.
+        since_s: The hour in which the payment was signed, in seconds since 1970.
+        signature: The signature of all other fields.
     """
 
     name: str
@@ -39,18 +39,20 @@ Signing = Callable[[Payment], Payment]
 
 
 class PaymentFactory:
-    """Makes one node's payments: ``bus.shared(Payments)``."""
+    """Creates the payments of one node. Get it with ``bus.shared(PaymentFactory)``."""
 
     def __init__(self, _bus: object) -> None:
         self._signing: dict[tuple[str, str], Signing] = {}
 
     def sign(self, owner: str, name: str, signing: Signing) -> None:
-        """Has the payments of this budget signed from now on."""
+        """Sign all future payments of this budget with `signing`."""
         self._signing[owner, name] = signing
 
     def made(self, owner: str, name: str, handled: str) -> Payment:
-        """A payment for a message. `handled` is the id of the message that the owner handles; empty for none, or for
-        one without an id: then the new message is the first of its chain."""
+        """Create the payment for a new message.
+
+        `handled` is the id of the message that the owner is handling. If it is empty, the new message starts a chain.
+        """
         signing = self._signing.get((owner, name))
         if signing is not None:
             return signing(Payment(name, owner, handled))

@@ -1,8 +1,8 @@
-"""Answers that were made while there was no link: they are sent as soon as there is one again.
+"""Buffers the replies that a node produces while it is disconnected, and sends them after the reconnect.
 
-A broker that was away loses all its clients, and they come back one by one. So the broker is asked to say if nobody has
-got an answer. Then it is sent once more, after a pause that grows each time, as the requester may be gone for good. A
-requester that has stopped waiting ignores it.
+After a broker outage, clients reconnect one by one, so the caller may not be back yet. The node therefore asks the
+broker to report a reply that had no subscriber, and then sends it again. The pause grows each time, because the caller
+may be gone for good. A caller that has stopped waiting ignores the reply.
 """
 
 from __future__ import annotations
@@ -16,20 +16,25 @@ from ._deadline_queue import DeadlineQueue
 from ._frames import Frame
 
 PAUSE_S = 0.25
-"""Seconds between two looks for a link, and before an answer that nobody has got is sent again."""
+"""Seconds between two checks of the connection, and before the first retry of a reply that had no subscriber."""
 GROWTH = 1.5
-"""How much longer each further pause of such an answer is."""
+"""The factor by which each further pause grows."""
 KEPT_S = 30.0
-"""Seconds after which an answer is given up."""
+"""Seconds after which a reply is dropped."""
 MOST_BYTES = 16 << 20
-"""Bytes of answers that wait at most; the oldest are given up."""
+"""The maximum bytes of buffered replies. Beyond that, the oldest are dropped."""
 
 
 class BufferedReplies:
-    """One node's.
+    """The frames of replies that a node still has to send.
 
     Args:
-        bus: the node's.
+        deadlines: The node's deadline queue.
+        connected: Returns whether the node is connected.
+        age_us: Returns a frame's age in microseconds.
+        resend: Sends a frame. It takes the subject, the frame, a callback for "no responders", and whether the frame
+            has been sent before.
+        lost: Counts the replies of a frame that is dropped.
     """
 
     def __init__(
@@ -53,8 +58,8 @@ class BufferedReplies:
         self._looks = False  # whether the next attempt is due
 
     def keep(self, subject: str, frame: Frame, pause_s: float = 0.0) -> None:
-        """Sends that frame of answers later, `pause_s` from now at the earliest, unless it is too old by now."""
-        # The pauses before this one are twice as long together. They count, too, as a node's clock may stand still.
+        """Buffer a frame for at least `pause_s`, or drop it if it is too old."""
+        # The earlier pauses add up to twice this one. Their sum is checked too, because a node's clock may stand still.
         if self._closed or self._age_us(frame) > KEPT_S * 1e6 or 3 * pause_s > KEPT_S:
             self._lost(frame)
             return
@@ -70,7 +75,7 @@ class BufferedReplies:
             self._deadlines.add_in(self, PAUSE_S)
 
     def expire(self) -> None:
-        """Sends what is due, if there is a link."""
+        """Send the frames that are due, if the node is connected."""
         self._looks = False
         now = self._loop.time()
         for _ in range(len(self._waiting)):
@@ -84,7 +89,7 @@ class BufferedReplies:
                 self._resend(subject, frame, nobody, pause_s > 0.0)
 
     def close(self) -> None:
-        """Gives all up."""
+        """Drop all buffered replies, and any that are added later."""
         self._closed = True
         while self._waiting:
             self._lost(self._next()[1])

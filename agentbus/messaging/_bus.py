@@ -1,13 +1,12 @@
-"""The bus: typed messages on one side, frames on the wire on the other.
+"""The bus converts between a node's typed messages and the frames on the wire.
 
-Each node has one `Bus`. It completes the frames that the node's agents send, reads incoming frames once, and passes
-them to listeners as `Inbound`. Each agent sends through a `Port` of its own, which names it as the sender.
+Each node has one `Bus`, and each agent sends through a `Port` of its own, which names it as the sender. The bus decodes
+an incoming frame once, and passes it to listeners as an `Inbound`. This module creates and connects the parts. No part
+imports it; each receives the values and callbacks that it needs.
 
-Order: messages from one port to one subject arrive in the order they were sent. Sequence numbers are the bus's,
-given when a frame is complete, and name the message together with the sender and the epoch.
-
-Way out: `Port` -> `MessageBatch` (coalesced) -> `Bus.emit` (numbered, complete, signed by a guard) -> `Transport.send`.
-Way in: `Transport` -> `FrameSubscription` -> `FrameDecoder` (verified, decoded) -> listener; replies -> `ReplyInbox` -> `CallRegistry`.
+* Outgoing: `Port` -> `MessageBatch` -> `FrameSender.emit` (numbers and signs) -> `Transport.send`.
+* Incoming: `Transport` -> `FrameSubscription` -> `FrameDecoder` (verifies and decodes) -> listener.
+* Replies: `Transport` -> `ReplyInbox` -> `CallRegistry`.
 """
 
 from __future__ import annotations
@@ -37,42 +36,38 @@ from ._reply_inbox import BROKER_ONLY, ReplyInbox
 T = TypeVar("T")
 
 END_S = 2.0
-"""Seconds that a value of `Bus.shared` has to end its work when the node stops."""
+"""Seconds that each value of `Bus.shared` gets to finish its work when the node stops."""
 MAX_HOPS = 64
-"""Messages that cause one another beyond that many are taken for a loop."""
+"""A longer chain of messages that cause one another is treated as a loop."""
 
 
 class Bus(FrameSender):
-    """A node's connection to its realm.
+    """A node's connection to its realm. `FrameSender` has the methods for sending.
 
     Args:
-        transport: the wire; connected by the node.
-        subjects: the realm's subjects.
-        node: the node's name.
-        epoch: when this life of the node began, milliseconds since 1970, and 20 bits of chance below them.
-        clock_us: microseconds since 1970.
-        guard: signs and verifies frames, if there is an identity.
-        on_malformed: called for malformed or refused messages, with the subject and the reason.
-        limits: what one sender may have of a behavior.
+        transport: The connection to the broker. The node connects it.
+        subjects: The realm's subjects.
+        node: The node's name.
+        epoch: Identifies this run of the node: its start in milliseconds since 1970, followed by 20 random bits.
+        clock_us: Returns the microseconds since 1970.
+        on_malformed: Called with the subject and the reason for each malformed or refused message.
+        guard: Signs and verifies frames, if the node has an identity.
+        max_hops: The longest allowed chain of messages that cause one another.
+        limits: How much of a behavior's capacity one sender may use.
 
     Attributes:
-        loop, thread: where the node runs.
-        watcher: is notified of violations by senders.
-        exceeded: by sender, the messages a second that it was allowed when it last sent too many.
-        pending: the requests that this node has accepted and not answered yet.
-        lookout: watches the agents that answer this node's calls.
-        causes: what this node has sent lately, and what caused it.
-        closed: whether the node was stopped.
-        settled: set when the node's first agents have started.
-        on_answer: called with the sender of answers, while somebody wants to know.
-        on_unheard: called for messages to an agent that nobody has got, with its name and their number.
-        on_lost: called for messages that came and could not be had whole: their subject, their number and the reason.
-        reading: reads what comes.
-        own_inbox: hears what comes to the node itself.
-        foreign: answers clients that do not use agentbus.
-        of_identities: whether the realm has identities; see `trust_broker_only`.
-        reply_end: the end of a request's reply subject.
-        departures, arrivals: messages that are larger than the broker takes; None: there are none.
+        exceeded: For each sender that exceeded its rate, the messages per second that it was allowed.
+        pending: The requests that this node has accepted and not answered yet.
+        lookout: Monitors the heartbeats of the agents that handle this node's requests.
+        closed: Whether the node was stopped.
+        settled: Set when the node's first agents have started.
+        on_unheard: Called with an agent's name and the number of messages to it that had no subscriber.
+        on_lost: Called with the subject, the count and the reason when large messages could not be fetched.
+        reading: Decodes incoming messages.
+        own_inbox: Receives the replies and control messages for this node.
+        foreign: Replies to clients that do not use agentbus.
+        of_identities: Whether the realm has identities; see `trust_broker_only`.
+        departures: Sends messages above the broker's limit; None if the node sends none.
     """
 
     def __init__(
@@ -143,11 +138,11 @@ class Bus(FrameSender):
         return self.reading.watcher
 
     def inbox_of(self, node: str, epoch: int) -> str:
-        """Where a node hears answers in one of its lives."""
+        """Return the subject on which one run of a node receives replies."""
         return f"{self.subjects.realm}.in.{node}.{epoch:x}"
 
     def open(self) -> None:
-        """Begins to hear replies. Raises `ConfigurationError` when its guard is not for this node."""
+        """Subscribe to the inbox. Raises `ConfigurationError` if the guard belongs to another node."""
         if isinstance(self.transport, Confirming):
             self.transport.count_by(lambda: self.counters.messages_sent)
         if self.guard is not None:
@@ -158,22 +153,21 @@ class Bus(FrameSender):
         self._inbox_subscriptions = [self.transport.subscribe(pattern, self.own_inbox.receive) for pattern in heard]
 
     def watch(self, watcher: Watcher | None) -> None:
-        """Sets the watcher, which decides whose messages are accepted, and is notified of violations; None for none."""
+        """Set or remove the watcher, which decides whose messages are accepted and is notified of violations."""
         self.reading.watcher = watcher
         if self.guard is not None:
             self.guard.watcher = watcher
 
     def shared(self, kind: Callable[[Bus], T]) -> T:
-        """The one value of the class `kind` that all users of this bus share, made of it when it is first asked for:
-        data of packages that the bus knows nothing of."""
+        """Return this bus's only instance of `kind`, which is created on first use. Higher layers keep their per-node
+        state here."""
         found: T | None = self._shared.get(kind)
         if found is None:
             found = self._shared[kind] = kind(self)
         return found
 
     async def end_shared(self) -> None:
-        """Lets the values of `shared` that have an ``aclose`` end their work, while there is a link. Each has
-        `END_S`."""
+        """Give each value of `shared` that has an ``aclose`` method `END_S` to finish while the node is connected."""
         for value in list(self._shared.values()):
             if (aclose := getattr(value, "aclose", None)) is not None:
                 with suppress(AgentBusError, TimeoutError):
@@ -181,8 +175,10 @@ class Bus(FrameSender):
                         await aclose()
 
     def close(self, *, crash: bool = False) -> None:
-        """Sends all collected messages, and ends every open call with `Closed`, where it is answered, too, unless it
-        is a crash."""
+        """Send all batched messages, and fail every open call with `Closed`.
+
+        The handlers of those calls are cancelled too, unless `crash` is true.
+        """
         for call in () if crash else self.calls:
             self.lookout.leave(call)
         self.end_turn()
@@ -201,22 +197,26 @@ class Bus(FrameSender):
             self.guard.end()
 
     def trust_broker_only(self) -> None:
-        """Call it before `open` in a realm with identities. Then "no responders" counts only on subjects that no client
-        may publish to, and unsigned requests are answered only into inboxes."""
+        """Prepare for a realm with identities. Call this before `open`.
+
+        "No responders" then counts only on subjects that no client may publish to, and replies to unsigned requests go
+        only to inboxes.
+        """
         self.of_identities = self.own_inbox.broker_only = self.foreign.inboxes_only = True
         self.reply_end = BROKER_ONLY
 
     @property
     def unconfirmed(self) -> int:
-        """Messages that were sent just before a link was lost, and may not have reached the broker, at most."""
+        """An upper bound for the messages that were sent just before a disconnect and may not have reached the
+        broker."""
         return self.transport.unconfirmed if isinstance(self.transport, Confirming) else 0
 
     def listen(self, subject: str, listener: Listener, type_name: str = "", queue: str = "") -> Subscription:
-        """Hands all that comes on `subject`, a pattern, to `listener`.
+        """Pass all messages that match the pattern `subject` to `listener`.
 
         Args:
-            type_name: the type expected there; if empty, the subject's last token says it.
-            queue: the queue group, if any.
+            type_name: The expected type. If it is empty, the subject's last token names the type.
+            queue: The queue group, if any.
         """
         name = f"{subject} {queue}" if self.guard is not None else ""
         return self.transport.subscribe(
@@ -240,16 +240,16 @@ class Bus(FrameSender):
         self.foreign.answer(reply, message, error, json=json)
 
     def unheard(self, agent: str, count: int) -> None:
-        """Counts and reports messages to an agent that nobody has got."""
+        """Count and report messages to an agent that had no subscriber."""
         self.counters.unheard += count
         self.on_unheard(agent, count)
 
     def lost(self, subject: str, count: int, error: AgentBusError) -> None:
-        """Counts and reports messages that came and could not be had whole."""
+        """Count and report large messages that could not be fetched."""
         self.counters.lost += count
         self.on_lost(subject, count, error)
 
     def refuse(self, subject: str, error: AgentBusError) -> None:
-        """Counts and reports a message that is not accepted."""
+        """Count and report a message that is not accepted."""
         self.counters.malformed += 1
         self._on_malformed(subject, error)

@@ -1,9 +1,9 @@
-"""Calls that wait for an answer, by the sequence number of their request.
+"""The calls that wait for a reply, by the sequence number of their request.
 
-Invariant: a call leaves `CallRegistry` when it ends, however it ends: answered, failed, expired or cancelled.
+A call is removed from the `CallRegistry` however it ends: answered, failed, expired or cancelled.
 
-A request has no call id besides its sequence number. The broker's "no responders" comes to the reply subject, which
-therefore holds the first sequence number of the frame and the number of its requests. No table of frames is needed.
+The sequence number is a request's only id. The broker sends "no responders" to the reply subject, so that subject holds
+the frame's first sequence number and its number of requests. No table of frames is needed.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ from ._serialization import MAX_FRAME_MESSAGES, Frame
 __all__ = ["WITHOUT_FRAMES", "RequestCall", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "parse_reply"]
 
 LOOK_S = 1.0
-"""Seconds between two looks at the open calls."""
+"""Seconds between two checks of the open calls."""
 LEFT = 16_384
-"""Calls that were left, of which a node remembers that nobody waits."""
+"""The number of abandoned calls that a node remembers."""
 KEPT_S = 10.0
-"""Seconds for which a frame is remembered at least; at most twice as many."""
+"""`NoResponderTracker` remembers a frame for at least this many seconds, and at most twice as long."""
 MOST = 16_384
-"""Frames that are remembered at most; the oldest are forgotten."""
+"""The maximum number of frames in a `NoResponderTracker`. Beyond that, the oldest are forgotten."""
 
 
 class CallRegistry:
     """The open calls of one node.
 
     Args:
-        deadlines: the node's.
+        deadlines: The node's deadline queue.
 
     Attributes:
-        open: the open calls by number; `get` and `pop` are its own.
-        meant: returns the known agent that resembles a name without responders; empty for none.
-        left: calls that were left before their answer had come, and who had made them; the oldest are forgotten.
-        unheard: what is to be done when the broker says that nobody has got a frame that is no request.
-        unsigned: is told of each call that a look finds for the first time, and whose agent has given no sign of life.
-        looks: whether a look at the open calls is due, which notes the deadlines of those that came since the last.
+        open: The open calls by sequence number. `get` and `pop` are the methods of this dict.
+        meant: Returns a known agent whose name resembles a name without responders, or an empty string.
+        left: The ports of calls that were abandoned before their reply, by number. The oldest are forgotten.
+        unheard: Handles "no responders" for frames that are not requests.
+        unsigned: Called for each call that has had no heartbeat when a check first finds it.
+        looks: Whether a check is scheduled. A check schedules the deadlines of the calls since the previous one.
     """
 
     def __init__(self, deadlines: DeadlineQueue) -> None:
@@ -60,17 +60,17 @@ class CallRegistry:
         return len(self.open)
 
     def add(self, sequence: int, call: RequestCall) -> None:
-        """The call has been sent as the message of that number."""
+        """Register a call whose request was sent under the number `sequence`."""
         call.sequence = sequence
         self.open[sequence] = call
 
     def look_soon(self) -> None:
-        """Looks at the open calls in `LOOK_S`."""
+        """Schedule a check of the open calls in `LOOK_S`."""
         self.looks = True
         self._deadlines.add_in(self, LOOK_S)
 
     def expire(self) -> None:
-        """Looks at the open calls. Numbers ascend, so the new ones are the last."""
+        """Check the new calls. They are at the end of the dict, because sequence numbers ascend."""
         known = self._noted
         for number, call in reversed(self.open.items()):
             if number <= known:
@@ -84,19 +84,21 @@ class CallRegistry:
             self.look_soon()
 
     def remove(self, call: RequestCall) -> None:
-        """The call has ended."""
         self.open.pop(call.sequence, None)
 
     def leave(self, call: RequestCall) -> None:
-        """Remembers that nobody waits for the call's answer."""
+        """Remember that the caller has stopped waiting for the reply."""
         if call.sequence >= 0 and call.port is not None:
             if len(self.left) >= LEFT:
                 del self.left[next(iter(self.left))]
             self.left[call.sequence] = call.port
 
     def answered(self, frame: Frame, key: bytes = b"") -> int:
-        """Handles a frame of whole answers. Late answers are ignored. Returns how many answers were ignored because
-        they came from an agent that was not asked. `key` has signed the frame."""
+        """Handle a frame of whole replies, which `key` has signed. Late replies are ignored.
+
+        Returns:
+            The number of replies that were ignored because their request went to another agent.
+        """
         strangers = 0
         calls = self.open
         kind, sources = frame.type, frame.sources or repeat(frame.source)
@@ -113,11 +115,11 @@ class CallRegistry:
         return strangers
 
     def open_among(self, first: int, count: int) -> RequestCall | None:
-        """The first open call of the `count` from number `first` on, of one frame."""
+        """Return the first open call of the frame that has `count` requests, numbered from `first`."""
         return next((call for number in _numbers(first, count) if (call := self.open.get(number)) is not None), None)
 
     def nobody(self, first: int, count: int) -> None:
-        """Ends the `count` requests of one frame from number `first` on: they had no responders."""
+        """Handle "no responders" for the frame that has `count` requests, numbered from `first`."""
         if (watcher := self.unheard.take(first)) is not None:
             watcher()
             return
@@ -126,7 +128,7 @@ class CallRegistry:
             call = self.open.get(sequence)
             if call is None:
                 continue
-            if meant is None:  # once: all requests of a frame go to the same agent
+            if meant is None:  # only once, because all requests of a frame go to the same agent
                 meant = self.meant(call.of) if call.of else ""
             if meant:
                 call.fail(NoResponders(f"nobody answers {call.what}: did you mean {meant!r}?"))
@@ -134,28 +136,27 @@ class CallRegistry:
                 call.nobody()
 
     def failed(self, first: int, count: int, error: AgentBusError) -> None:
-        """The `count` requests from number `first` on, of one frame, were answered with an error."""
+        """Pass an error to the calls of the frame that has `count` requests, numbered from `first`."""
         for sequence in _numbers(first, count):
             call = self.open.get(sequence)
             if call is not None:
                 call.refused(error)
 
     def __iter__(self) -> Iterator[RequestCall]:
-        """The open calls."""
         return iter(list(self.open.values()))
 
     def close(self, error: AgentBusError) -> None:
-        """Ends every call with `error`."""
+        """Fail every call with `error`."""
         for call in list(self.open.values()):
             call.fail(error)
         self.open.clear()
 
 
 class NoResponderTracker:
-    """One node's.
+    """Runs a callback when the broker reports that a one-way frame had no subscriber.
 
-    Args:
-        deadlines: the node's.
+    The broker reports that within a round trip or not at all. A busy node sends many frames, and nearly all of them
+    arrive, so the callbacks are soon forgotten.
     """
 
     __slots__ = ("_deadlines", "_last", "_looks", "_nobody")
@@ -163,14 +164,14 @@ class NoResponderTracker:
     def __init__(self, deadlines: DeadlineQueue) -> None:
         self._deadlines = deadlines
         self._nobody: dict[int, Callable[[], None]] = {}  # by the frame's number; numbers ascend
-        self._last = 0  # the newest frame at the last look
-        self._looks = False  # whether the next look is due
+        self._last = 0  # the newest frame at the last check
+        self._looks = False  # whether the next check is scheduled
 
     def __len__(self) -> int:
         return len(self._nobody)
 
     def watch(self, number: int, nobody: Callable[[], None]) -> None:
-        """Remembers to call `nobody` for the frame of that number."""
+        """Register the callback for the frame of this sequence number."""
         if len(self._nobody) >= MOST:
             del self._nobody[next(iter(self._nobody))]
         self._nobody[number] = nobody
@@ -179,11 +180,11 @@ class NoResponderTracker:
             self._look_later()
 
     def take(self, number: int) -> Callable[[], None] | None:
-        """What is to be done for the frame of that number, once; None for an unknown one."""
+        """Remove and return a frame's callback; None if the frame is unknown."""
         return self._nobody.pop(number, None)
 
     def expire(self) -> None:
-        """Forgets the frames that were there at the last look."""
+        """Forget the frames that were already registered at the previous check."""
         for number in list(takewhile(lambda number: number <= self._last, self._nobody)):
             del self._nobody[number]
         self._looks = False
@@ -197,5 +198,6 @@ class NoResponderTracker:
 
 
 def _numbers(first: int, count: int) -> range:
-    """The sequence numbers of a frame. The count comes from a subject that others can choose, so it is bounded."""
+    """Return a frame's sequence numbers. The count is capped, because it comes from a subject that others can
+    choose."""
     return range(first, first + min(count, MAX_FRAME_MESSAGES))

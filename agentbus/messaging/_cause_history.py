@@ -1,7 +1,7 @@
-"""What a node has sent, and what caused it: for ``agentbus why``. Pure.
+"""Records what a node has sent and why, for ``agentbus why``. Does no I/O.
 
-A node keeps its latest requests, answers and durable events, and live events too where an audit log runs. An entry is a
-frame without its payloads, so keeping it costs next to nothing.
+A node keeps its latest requests, replies and durable events. It also keeps live events while an audit log runs. An
+entry is a frame without its payloads, so recording it costs almost nothing.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ from ._serialization import (
 )
 
 KEPT = 16_384
-"""Messages that a node keeps."""
+"""The number of messages that a node keeps."""
 MOST = KEPT + 1024
-"""As many as it may keep until the oldest are forgotten together."""
+"""At this number of messages, the oldest are removed in one step."""
 LONGEST = 500
-"""Characters of an error's text."""
+"""The maximum characters of an error's text."""
 STEP = 64
-"""Frames that are looked through at a time."""
+"""The number of frames that a search reads before it lets other tasks run."""
 _OWN = frozenset(map(full_name, (Signs, Left, Credit, Pace)))
-"""Messages between nodes, which no handler has sent."""
+"""The types of control messages, which nodes send and handlers do not."""
 _SPECIAL = _OWN | {FAILURE_TYPE}
 _SIZE = itemgetter(0)
-"""The number of messages in a kept frame."""
+"""Returns the number of messages in a record."""
 LEFT_TYPE = full_name(Left)
-"""The type of an answer that was not given, or not to its end: nobody waited for it any more."""
+"""The type recorded for a reply that was not sent, or not finished, because the caller had stopped waiting."""
 
 
 class SentMessage(NamedTuple):
@@ -52,15 +52,15 @@ class SentMessage(NamedTuple):
 
     Attributes:
         id: ``sender:epoch:number``.
-        type: its full protobuf name.
-        subject: where it went.
-        at_us: when, microseconds since 1970 by the sender's clock.
-        hops: how many messages caused one another before it.
-        cause: the id of the message whose handler has sent it; empty for none, or for one without an id.
-        first: the id of the first message of the chain; empty if it is this one.
-        budget: the name of the budget that pays, and `` of OWNER`` unless that is the sender of the first message;
-            empty for none.
-        asks: whether it wants an answer.
+        type: The full protobuf name.
+        subject: The subject that the message was sent to.
+        at_us: The time of sending, in microseconds since 1970 by the sender's clock.
+        hops: The length of the chain of messages that caused this one.
+        cause: The id of the message whose handler sent this one; empty if there is none, or if it has no id.
+        first: The id of the chain's first message; empty if this message is the first.
+        budget: The name of the budget that pays, or empty. `` of OWNER`` follows unless the owner sent the chain's
+            first message.
+        asks: Whether the message is a request.
     """
 
     id: str
@@ -75,15 +75,15 @@ class SentMessage(NamedTuple):
 
 
 class SentAnswer(NamedTuple):
-    """An answer that a node has sent, or would have sent if its requester had waited.
+    """A reply that a node has sent, or would have sent if the caller had waited.
 
     Attributes:
         id: ``agent:epoch:number``.
-        type: its full protobuf name; `LEFT_TYPE` if the requester had stopped waiting.
-        at_us: as for messages.
-        answers: the request's id without its sender, ``epoch:number``: a node has one counter for all its agents.
-        error: of an error, its type and text; else empty.
-        parts: of an answer in parts, how many there were; else 0.
+        type: The full protobuf name; `LEFT_TYPE` if the caller had stopped waiting.
+        at_us: The time of sending, as in `SentMessage`.
+        answers: The request's id without its sender, ``epoch:number``. All agents of a node share one counter.
+        error: For an error, its type and text; otherwise empty.
+        parts: For a streaming reply, the number of chunks; otherwise 0.
     """
 
     id: str
@@ -98,8 +98,7 @@ Sent = SentMessage | SentAnswer
 
 
 class _FrameRecord(NamedTuple):
-    """The messages of one frame: its columns without the payloads, and where they went. The payloads of errors, and of
-    ends of answers in parts, are in `ends`."""
+    """One frame's subject and columns. Only the payloads of errors and of stream ends are kept, in `ends`."""
 
     size: int
     subject: str
@@ -123,8 +122,10 @@ class HeadSource(Protocol):
 
 
 def place_of(message_id: str) -> tuple[int, int]:
-    """The epoch and the number in an id; (-1, -1) in that of a foreign client's message. They identify a message of a
-    node even without its sender."""
+    """Return the epoch and the number in a message id, or (-1, -1) for a plain client's message.
+
+    The two numbers identify a node's message even without its sender.
+    """
     parts = message_id.rsplit(":", 2)
     if len(parts) == 3 and all(part.isascii() and part.isdecimal() and len(part) <= 20 for part in parts[1:]):
         return int(parts[1]), int(parts[2])
@@ -132,31 +133,31 @@ def place_of(message_id: str) -> tuple[int, int]:
 
 
 class CauseHistory:
-    """One node's latest messages."""
+    """A bounded history of the messages that one node has sent."""
 
     __slots__ = ("_count", "_kept")
 
     def __init__(self) -> None:
-        # The values of a `_FrameRecord`, from the first on, the `Head` in one: making one takes longer than all else here.
+        # Plain tuples with the leading fields of `_FrameRecord` and a nested `Head`. A named tuple is slow to create.
         self._kept: list[tuple[Any, ...]] = []
         self._count = 0
 
     def sent_one(self, subject: str, head: Head, answer: int) -> None:
-        """Keeps a single request, or the answer to the request of that number."""
+        """Record a single request, or the reply to request number `answer` if that is not 0."""
         self._kept.append((1, subject, head, False, (), (answer,)) if answer else (1, subject, head, True))
         self._count += 1
         if self._count > MOST:
             self._forget()
 
     def sent_event(self, subject: str, head: Head) -> None:
-        """Keeps a single event without a cause."""
+        """Record a single event that has no cause."""
         self._kept.append((1, subject, head))
         self._count += 1
         if self._count > MOST:
             self._forget()
 
     def sent(self, subject: str, frame: Frame) -> None:
-        """Keeps a frame. Of answers in parts only their ends are kept."""
+        """Record a frame. Of a streaming reply, only the end is recorded."""
         if frame.parts or frame.type in _SPECIAL:
             self._keep_ends(subject, frame)
             return
@@ -169,12 +170,12 @@ class CauseHistory:
             self._forget()
 
     def left(self, port: HeadSource, inbound: Inbound, index: int, parts: int) -> None:
-        """Keeps that nobody waited for an agent's answer any more.
+        """Record that a caller stopped waiting for an agent's reply.
 
         Args:
-            port: the agent's.
-            inbound, index: the request: its frame, and its place there.
-            parts: how many parts of the answer there were.
+            port: The agent's port.
+            inbound, index: The request's frame, and its index there.
+            parts: The number of chunks that had been sent.
         """
         if inbound.foreign or not inbound.reply:
             return
@@ -190,7 +191,7 @@ class CauseHistory:
             self._forget()
 
     def _forget(self) -> None:
-        """Forgets the oldest frames, except the last one, until at most `KEPT` messages are left."""
+        """Remove the oldest frames until at most `KEPT` messages remain. The newest frame always stays."""
         kept, excess = self._kept, self._count - KEPT
         sums = list(accumulate(map(_SIZE, kept[: min(excess, len(kept) - 1)]), initial=0))
         frames = min(bisect_left(sums, excess), len(sums) - 1)
@@ -217,9 +218,11 @@ class CauseHistory:
             yield _FrameRecord(size, subject, *head, *columns)
 
     def about(self, message_id: str) -> Iterator[Sent | None]:
-        """The message or answer of that id, the messages that it has caused, and those of the chain that began with it;
-        None after each `STEP` frames, so that the caller can let others have their turn. An id without a sender,
-        ``:epoch:number``, stands for that of any."""
+        """Yield the message with this id, the messages that it caused, and the chain that it started.
+
+        None is yielded after every `STEP` frames, so that the caller can let other tasks run. An id without a sender,
+        ``:epoch:number``, matches any sender.
+        """
         epoch, number = place_of(message_id)
         nameless = message_id if message_id.startswith(":") and epoch >= 0 else ""
         for place, kept in enumerate(self._frames(), 1):
@@ -240,7 +243,8 @@ class CauseHistory:
                 yield None
 
     def answers(self, wanted: Mapping[int, Collection[int]]) -> Iterator[SentAnswer | None]:
-        """The answers to these requests, which are numbers by the epoch of the asker's node; None as for `about`."""
+        """Yield the replies to the request numbers in `wanted`, keyed by the caller's epoch. None is yielded as in
+        `about`."""
         asked: dict[str, Collection[int]] = {}
         for place, kept in enumerate(self._frames(), 1):
             if kept.answers:
@@ -256,7 +260,7 @@ class CauseHistory:
 
 
 def _short(payload: bytes) -> bytes:
-    """The end of an answer, a long error cut."""
+    """Return the payload of an error, with a long text truncated."""
     return payload if len(payload) <= LONGEST else to_failure(as_error(payload), 8 * LONGEST).SerializeToString()
 
 
@@ -286,7 +290,7 @@ def _answer(kept: _FrameRecord, index: int) -> SentAnswer:
 
 
 def _epoch(inbox: str) -> int:
-    """The epoch of the node whose inbox that is."""
+    """Return the epoch of the node that owns the inbox."""
     try:
         return int(inbox.rpartition(".")[2], 16)
     except ValueError:

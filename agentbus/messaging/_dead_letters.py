@@ -1,9 +1,13 @@
-"""Dead letters: durable events that were given up, with the reason. The node that gives up an event stores it.
-Operators read dead letters, and return them.
+"""Dead letters are durable events that a consumer gave up on, stored together with the reason.
 
-A letter is the event as it was stored, with more headers. If an event leaves no room for them, it is stored in two
-messages. The letter has the first half, and the number of the second. The content of a large event is kept beside it:
-see `dead_content`.
+The node that gives up stores the letter. Operators read letters, and retry or drop them.
+
+A letter is the stored event with additional headers. If the event leaves no room for them, it is split into two
+messages. The letter then holds the first half, and the sequence number of the second.
+
+The payload of an event above the broker's limit is in the content stream, which drops it together with the event. So
+the payload is copied in pieces to the dead-letter stream, where it stays as long as the letter. Each piece holds the
+number of the previous piece, and the letter holds the number of the last.
 """
 
 from __future__ import annotations
@@ -38,30 +42,30 @@ _OWN = "Agentbus-Dead-"
 _REST = "rest"
 RETURNED: str = ReturnedEvent.DESCRIPTOR.full_name
 REST_TYPE = f"{RETURNED}.{_REST}"
-"""In the subject of the second half of a large event that is given back."""
+"""The type in the subject of the second half of a large event that is retried."""
 V = TypeVar("V")
 LOOK_S = 5.0
-"""Seconds within which the next letter has to come."""
+"""Seconds to wait for the next letter of a listing."""
 HEAD = 1024
-"""Bytes that headers take beside a piece, at most."""
+"""The maximum bytes of the headers of a piece."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeadLetter:
-    """A durable event that was given up.
+    """A durable event that a consumer gave up on.
 
     Attributes:
-        number: identifies the letter in `DeadLetters`.
-        consumer: the consumer that gave it up: the durable name, ``--`` and the event's type; empty in letters of the
+        number: Identifies the letter in `DeadLetters`.
+        consumer: The consumer that gave up: the durable name, ``--`` and the event's type. Empty in letters of the
             first release.
-        behavior: the agent and its method.
-        reason: the last error.
-        attempts: how many handlers had begun.
-        time_s: when it was given up: seconds since 1970.
-        subject: where the event had been published.
-        sequence: its number in the log.
-        body: as it had been stored.
-        headers: as they had been stored.
+        behavior: The agent and its method.
+        reason: The last error.
+        attempts: How often a handler was started.
+        time_s: When the consumer gave up, in seconds since 1970.
+        subject: The subject that the event was published to.
+        sequence: The event's sequence number in the log.
+        body: The event's stored body.
+        headers: The event's stored headers.
     """
 
     number: int
@@ -77,9 +81,9 @@ class DeadLetter:
 
 
 async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: int, error: BaseException) -> None:
-    """Stores an event among the dead letters. Raises `StorageFailed`, `NotConnected`."""
+    """Store an event as a dead letter. Raises `StorageFailed`, `NotConnected`."""
     store, subjects = port.bus.transport.store, port.bus.subjects
-    # A header of NATS's own would be an order to the second stream: an id of its own, an expected sequence.
+    # Drop the NATS headers. The dead-letter stream would act on them, such as on an id or an expected sequence.
     headers = {name: value for name, value in (job.headers or {}).items() if not name.lower().startswith("nats-")}
     headers[DEAD_REASON] = " ".join(f"{type(error).__name__}: {said(error)}".split())[:400]
     headers[DEAD_BEHAVIOR] = behavior
@@ -104,12 +108,9 @@ async def bury(port: Port, job: Job, *, consumer: str, behavior: str, attempts: 
 
 
 class DeadLetters:
-    """The dead letters of a node's realm: `Node.dead_letters`. In a realm of identities they are for the role
-    ``operator``.
+    """Lists, retries and drops the dead letters of a realm. Get it from `Node.dead_letters`.
 
-    Args:
-        port: speaks for the node.
-        streams: the realm's.
+    In a realm with identities, this requires the role ``operator``.
     """
 
     def __init__(self, port: Port, streams: DurableStreams) -> None:
@@ -119,7 +120,7 @@ class DeadLetters:
         self._prefix = f"{port.bus.subjects.realm}.dead."
 
     async def ls(self, *, after: int = 0, at_most: int | None = None) -> list[DeadLetter]:
-        """The letters with numbers above `after`, the oldest first. Raises `StorageFailed`, `Unauthorized`."""
+        """Return the letters with numbers above `after`, oldest first. Raises `StorageFailed`, `Unauthorized`."""
         await self._streams.ensure()
         newest = await self._asked(self._transport.last(self._streams.dead, f"{self._prefix}>"))
         found: list[DeadLetter] = []
@@ -139,19 +140,19 @@ class DeadLetters:
                         rests[message.sequence] = message.body
                 else:
                     letter, rest = _letter(message, self._port.bus.subjects.realm)
-                    if rest and rest not in rests:  # it is not above `after`
+                    if rest and rest not in rests:  # the second half is before the listed range
                         rests[rest] = await self._second_half(rest)
                     found.append(replace(letter, body=letter.body + rests.pop(rest, b"")))
                 if message.sequence >= newest.sequence:
                     break
         except TimeoutError:
-            raise StorageFailed(f"no dead letter came for {LOOK_S:g} s: try again") from None
+            raise StorageFailed(f"no dead letter arrived for {LOOK_S:g} s. Try again.") from None
         finally:
             following.stop()
         return found
 
     async def show(self, number: int) -> DeadLetter:
-        """One letter, whole. Raises `ConfigurationError` if it does not exist."""
+        """Return one letter with its whole body. Raises `ConfigurationError` if it does not exist."""
         letter, rest, _ = await self._found(number)
         if rest:
             letter = replace(letter, body=letter.body + await self._second_half(rest))
@@ -159,19 +160,19 @@ class DeadLetters:
             log = self._transport.after(self._streams.log, letter.subject, letter.sequence - 1)
             event = await self._asked(log)
             if event is None or event.sequence != letter.sequence:
-                raise StorageFailed(f"dead letter {number}: its event was left in the log, which has dropped it since")
+                raise StorageFailed(f"dead letter {number}: its event was only in the log, which has dropped it")
             letter = replace(letter, body=event.body, headers=event.headers or {})
         return letter
 
     async def retry(self, number: int, *, durable: str = "") -> None:
-        """Returns the event to the durable name that gave it up, and to no other, then drops the letter.
+        """Deliver the event again, only to the durable name that gave up on it, and then drop the letter.
 
         Args:
-            number: the letter's.
-            durable: the name to return it to, for a letter without one.
+            number: The letter's number.
+            durable: The durable name to deliver to, if the letter records none.
 
         Raises:
-            ConfigurationError: there is no such letter, or its durable name is unknown.
+            ConfigurationError: The letter does not exist, or its durable name is unknown.
             StorageFailed, NotConnected, Unauthorized.
         """
         letter = await self.show(number)
@@ -180,12 +181,12 @@ class DeadLetters:
             consumer = f"{durable}--{letter.subject.split('.')[2]}"
         if not consumer:
             raise ConfigurationError(
-                f"dead letter {number} is of an older version and does not say which durable name gave it up: "
-                f"name it with `agentbus dead retry {number} --durable NAME`, or with the argument `durable`"
+                f"dead letter {number} is from an older version and does not record its durable name. "
+                f"Name it with `agentbus dead retry {number} --durable NAME`, or with the argument `durable`."
             )
         event = ReturnedEvent(subject=letter.subject, body=letter.body, headers=letter.headers)
         if _is_foreign(letter.body) and MESSAGE_ID not in letter.headers:
-            event.headers[MESSAGE_ID] = str(letter.sequence)  # as `Inbound.stored_id`: it keeps its identity
+            event.headers[MESSAGE_ID] = str(letter.sequence)  # keeps the id of `Inbound.stored_id`
         bus = self._port.bus
         if found := (await self._found(number))[2]:
             await self._asked(give_back(bus, self._streams, found))
@@ -199,10 +200,10 @@ class DeadLetters:
             stored = await bus.transport.store(rest, letter.body[half:], message_id=identity, headers={})
             event.body, event.rest = letter.body[:half], stored.sequence
             await self._port.store(where, event, 0, "", 5.0)
-        await self.drop(number)  # last: if anything fails before, the event is still here
+        await self.drop(number)  # last, so that an earlier failure does not lose the event
 
     async def drop(self, number: int) -> None:
-        """Deletes a letter for good. Raises `ConfigurationError` if it does not exist."""
+        """Delete a letter permanently. Raises `ConfigurationError` if it does not exist."""
         _, rest, content = await self._found(number)
         if not isinstance(self._transport, Inspecting):
             raise ConfigurationError(f"{type(self._transport).__name__} can't delete single messages")
@@ -211,16 +212,16 @@ class DeadLetters:
             await self._asked(self._transport.delete_message(self._streams.dead, one))
 
     async def _found(self, number: int) -> tuple[DeadLetter, int, str]:
-        """The letter, the number of its second half, and where its content is, if it has any."""
+        """Return the letter, the number of its second half, and the location of its large payload, if any."""
         await self._streams.ensure()
         message = await self._asked(self._transport.after(self._streams.dead, f"{self._prefix}>", number - 1))
         if message is None or message.sequence != number or message.subject == self._prefix + _REST:
-            raise ConfigurationError(f"there is no dead letter {number}: it was dropped or given back")
+            raise ConfigurationError(f"there is no dead letter {number}. It may have been dropped or retried.")
         letter, rest = _letter(message, self._port.bus.subjects.realm)
         return letter, rest, (message.headers or {}).get(DEAD_CONTENT, "")
 
     async def _second_half(self, number: int) -> bytes:
-        """The second half of a large event; empty if it is gone."""
+        """Return the second half of a split event; empty if it is gone."""
         found = await self._asked(self._transport.after(self._streams.dead, self._prefix + _REST, number - 1))
         return found.body if found is not None and found.sequence == number else b""
 
@@ -229,14 +230,18 @@ class DeadLetters:
             return await question
         except Unauthorized as error:
             raise Unauthorized(
-                f"{error}: dead letters are for the role operator; a realm that is older than this version needs "
-                "`agentbus realm push` first"
+                f"{error}: dead letters require the role operator. A realm created by an older version needs "
+                "`agentbus realm push` first."
             ) from None
 
 
 async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:
-    """Stores the content of an event among the dead letters. Returns the header that says where: its place in the
-    stream of content, and the number of the last piece. Raises `StorageFailed`, `NotConnected`."""
+    """Copy the payload of a large event to the dead-letter stream. Raises `StorageFailed`, `NotConnected`.
+
+    Returns:
+        The value of the `DEAD_CONTENT` header: the payload's location in the content stream, and the number of the last
+            piece.
+    """
     most, subject, last = bus.transport.max_payload, bus.subjects.dead(_REST), 0
     size = max(most - HEAD, most // 2)
     for at in range(0, len(job.content), size):
@@ -246,7 +251,7 @@ async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:
 
 
 async def kept_content(bus: Bus, streams: DurableStreams, told: str) -> AsyncIterator[StoredMessage]:
-    """The pieces that a header leads to, the last one first. What the stream has dropped is left out."""
+    """Yield the pieces that a `DEAD_CONTENT` header leads to, last piece first, until one is missing."""
     subject, number = f"{bus.subjects.realm}.dead.{_REST}", _piece_number(told)
     while number:
         piece = await bus.transport.after(streams.dead, subject, number - 1)
@@ -254,7 +259,7 @@ async def kept_content(bus: Bus, streams: DurableStreams, told: str) -> AsyncIte
             return
         yield piece
         before = _piece_number((piece.headers or {}).get(DEAD_CONTENT, ""))
-        number = before if before < number else 0  # else a false letter would never end
+        number = before if before < number else 0  # a forged letter must not cause an endless loop
 
 
 def _piece_number(told: str) -> int:
@@ -263,18 +268,18 @@ def _piece_number(told: str) -> int:
 
 
 async def give_back(bus: Bus, streams: DurableStreams, told: str) -> None:
-    """Puts the content of a letter back to where its event refers to. Raises `StorageFailed`, `StorageFull`."""
+    """Restore a letter's payload at the location that its event refers to. Raises `StorageFailed`, `StorageFull`."""
     pieces = [piece async for piece in kept_content(bus, streams, told)]
     first = (pieces[-1].headers or {}).get(DEAD_CONTENT, "") if pieces else ""
     if not first.endswith(" 0"):
-        raise StorageFailed(f"{streams.dead} has dropped the content of this event: drop the letter")
+        raise StorageFailed(f"{streams.dead} has dropped the content of this event. Drop the letter.")
     if bus.departures is not None:
         content = b"".join(piece.body for piece in reversed(pieces))
         await bus.departures.keep("a dead letter's event", content, 5.0, told.rpartition(" ")[0])
 
 
 def _letter(message: StoredMessage, realm: str) -> tuple[DeadLetter, int]:
-    """The letter, and the number of its second half, 0 for none."""
+    """Return the letter and the number of its second half, which is 0 if there is none."""
     headers = message.headers or {}
     stored = {name: value for name, value in headers.items() if not name.startswith(_OWN) or name == DEAD_BODY}
     if DEAD_ID in headers:
@@ -295,7 +300,7 @@ def _letter(message: StoredMessage, realm: str) -> tuple[DeadLetter, int]:
 
 
 def _is_foreign(body: bytes) -> bool:
-    """Whether an event is not in a frame, which would say its identity."""
+    """Return whether an event has no frame, and therefore no id in its body."""
     return body[:1] != b"\x00"
 
 

@@ -1,10 +1,10 @@
-"""Many deadlines, one timer.
+"""A queue of many deadlines that share one timer.
 
-A deadline a call in a timer of its own costs more than the call (a third of the rate, measured). Here deadlines
-are rounded up to a grain and kept in buckets; the loop has one timer, for the earliest bucket. Adding and discarding
-are a dict's.
+A separate timer for each call reduced the measured request rate by a third. Here, deadlines are rounded up to a fixed
+resolution and grouped in buckets, and the loop has one timer for the earliest bucket. Adding or removing a deadline is
+one dict operation.
 
-Invariant: an item expires at most one grain after its deadline, never before it, and never once discarded.
+An item expires at most one resolution step after its deadline. It never expires early, or after it was removed.
 """
 
 from __future__ import annotations
@@ -18,27 +18,27 @@ from typing import Protocol
 
 GRAIN_S = 1 / 256
 MANY = 4096
-"""Buckets at which those that are empty, their items discarded long before their time, are first looked for."""
+"""At this number of buckets, the empty ones are swept for the first time."""
 
 
 class Expirable(Protocol):
     """An object with a deadline."""
 
     def expire(self) -> None:
-        """The deadline has passed. Exceptions go to the exception handler of the event loop."""
+        """Called when the deadline has passed. Exceptions go to the event loop's exception handler."""
         ...
 
 
 Bucket = dict[Expirable, None]
-"""Items of one deadline; take an item out with ``bucket.pop(item, None)``."""
+"""The items that share a deadline. Remove an item with ``bucket.pop(item, None)``."""
 
 
 class DeadlineQueue:
     """The deadlines of one node.
 
     Args:
-        loop: the event loop, which gives the time.
-        grain_s: seconds to which deadlines are rounded up.
+        loop: The event loop, which provides the time.
+        grain_s: The resolution in seconds to which deadlines are rounded up.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, grain_s: float = GRAIN_S) -> None:
@@ -56,7 +56,8 @@ class DeadlineQueue:
         return chain.from_iterable(self._buckets.values())
 
     def add(self, item: Expirable, when_s: float) -> Bucket:
-        """Calls ``item.expire()`` at `when_s`, of the loop's time, unless it is taken out of the bucket before."""
+        """Call ``item.expire()`` at the loop time `when_s`, unless the item is removed from the returned bucket
+        first."""
         key = ceil(when_s / self._grain_s)
         bucket = self._buckets.get(key)
         if bucket is None:
@@ -70,11 +71,11 @@ class DeadlineQueue:
         return bucket
 
     def add_in(self, item: Expirable, seconds: float) -> Bucket:
-        """The same, so many seconds from now."""
+        """Like `add`, with a deadline `seconds` from now."""
         return self.add(item, self._loop.time() + seconds)
 
     def close(self) -> None:
-        """Forgets everything; nothing expires any more."""
+        """Remove all items without expiring them."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -101,7 +102,7 @@ class DeadlineQueue:
                 item, _ = bucket.popitem()
                 try:
                     item.expire()
-                except Exception as error:  # the others' deadlines hold all the same
+                except Exception as error:  # the other items must still expire
                     context = {"message": f"the deadline of {item!r} raised", "exception": error}
                     self._loop.call_exception_handler(context)
         if order:

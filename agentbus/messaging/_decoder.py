@@ -1,4 +1,4 @@
-"""Reads what comes: a frame, which a guard verifies before anything in it is parsed, or a foreign client's message."""
+"""Decodes incoming frames and the messages of plain clients. A guard verifies a frame before it is parsed."""
 
 from __future__ import annotations
 
@@ -16,10 +16,18 @@ from ._serialization import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
 
 
 class FrameDecoder:
-    """One node's.
+    """Verifies and decodes the messages that one node receives.
 
     Args:
-        bus: the node's.
+        guard: Verifies signatures, if the node has an identity.
+        counters: The counters of the bus.
+        plain: Sends an error to the sender of an unsigned request that is refused.
+        refuse: Counts and reports a message that is not accepted.
+
+    Attributes:
+        watcher: Is notified of violations by senders.
+        exceeded: For each sender that exceeded its rate, the messages per second that it was allowed.
+        large: Fetches messages above the broker's limit; None if the node accepts none.
     """
 
     __slots__ = ("_counters", "_guard", "_loop", "_plain", "_refuse", "exceeded", "large", "watcher")
@@ -49,11 +57,10 @@ class FrameDecoder:
         type_name: str = "",
         ear: str = "",
     ) -> Inbound | None:
-        """Reads an incoming message. Returns None if it is malformed or refused; that is counted, reported and
-        answered.
+        """Decode a message. A malformed or refused message is counted, reported and answered, and None is returned.
 
-        A signed frame that is refused is not answered. It may be a copy of a request that another agent is answering,
-        and an answer would end that request.
+        A signed frame that is refused gets no reply. It may be a copy of a request that another agent is handling, and
+        a reply would end that request.
         """
         try:
             return self._decoded(subject, body, reply, headers, type_name, ear, durable=False)
@@ -64,10 +71,10 @@ class FrameDecoder:
             return None
 
     def decode_stored(self, job: Job, type_name: str) -> Inbound:
-        """A durable event. Raises `SchemaMismatch`, `Unauthorized` and `NotYetTrusted`, counted and told."""
+        """Decode a durable event. Counts, reports and raises `SchemaMismatch`, `Unauthorized` and `NotYetTrusted`."""
         body = job.body
         try:
-            if self._guard is None and body[:2] == PLAIN:  # as `_decoded`, in fewer steps
+            if self._guard is None and body[:2] == PLAIN:  # a faster form of `_decoded`
                 frame = decode_frame(body[2:])
                 if frame.type == type_name and len(frame.payloads) == 1:
                     self._counters.frames_received += 1
@@ -76,7 +83,7 @@ class FrameDecoder:
                     return inbound
             inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
             if (count := len(inbound.frame.payloads)) != 1:
-                raise SchemaMismatch(f"{count} messages in a frame of durable events: store each by itself")
+                raise SchemaMismatch(f"{count} messages in a frame of durable events. Store each event separately.")
         except (SchemaMismatch, Unauthorized) as error:
             self._refuse(job.subject, error)
             raise
@@ -91,15 +98,18 @@ class FrameDecoder:
             return Inbound.foreign_of(subject, body, reply, headers, type_name, self._loop.time())
         frame, opened = self.open(subject, body, reply, ear, durable)
         if type_name and frame.type != type_name and not (frame.type == LARGE_TYPE and self.large is not None):
-            raise SchemaMismatch(f"a {frame.type} on a subject of {type_name}")
+            raise SchemaMismatch(f"a {frame.type} arrived on a subject for {type_name}")
         inbound = Inbound(frame, subject, reply, self._loop.time())
         inbound.opened = opened
         inbound.weight = len(body)
         return inbound
 
     def open(self, subject: str, body: bytes, reply: str, ear: str, durable: bool) -> tuple[Frame, Opened | None]:
-        """The frame in these bytes, and how it was signed. Raises `SchemaMismatch`, `Unauthorized` and `NotYetTrusted`.
-        For the arguments see `FrameGuard.open`."""
+        """Return the frame in `body`, and the result of its signature check. See `FrameGuard.open` for the arguments.
+
+        Raises:
+            SchemaMismatch, Unauthorized, NotYetTrusted.
+        """
         start, guard = body[:2], self._guard
         if start == PLAIN:
             if guard is not None:
@@ -107,7 +117,7 @@ class FrameDecoder:
             return decode_frame(body[2:]), None
         if start == SEALED:
             if guard is None:
-                raise Unauthorized(f"a signed frame on {subject!r}, and this node has no identity to verify it with")
+                raise Unauthorized(f"a frame on {subject!r} is signed, but this node has no identity to verify it")
             inner, opened = guard.open(body[2:], subject=subject, reply=reply, ear=ear, durable=durable)
             try:
                 frame = self._believed(decode_frame(inner), opened, subject)
@@ -121,10 +131,10 @@ class FrameDecoder:
                 self._goes_on(opened, *opened.unheard, len(frame.payloads))
                 raise NotYetTrusted(f"a frame in the name of {opened.source!r}: its key is graylisted")
             return frame, opened
-        raise SchemaMismatch(f"a frame of version {body[1:2].hex() or 'none'}: this node speaks {PLAIN[1:].hex()}")
+        raise SchemaMismatch(f"a frame of version {body[1:2].hex() or 'none'}: this node supports {PLAIN[1:].hex()}")
 
     def _goes_on(self, opened: Opened, frames: int, seconds: float, messages: int) -> None:
-        """Tells of a flood that goes on though its sender is not heard. `messages` are those of its last frame."""
+        """Report a graylisted sender that keeps flooding. `messages` is the size of its last frame."""
         per_s = self.exceeded.get(opened.key)
         if per_s is None or self.watcher is None:
             return
@@ -133,23 +143,25 @@ class FrameDecoder:
             self.watcher.saw(opened.key, FLOOD, beyond / per_s)
 
     def _believed(self, frame: Frame, opened: Opened, subject: str) -> Frame:
-        """The frame, if it speaks in the names that its key may speak in. Raises `Unauthorized`."""
+        """Return the frame if its key may sign for all its senders. Raises `Unauthorized`."""
         if (frame.source, frame.epoch) != (opened.source, opened.epoch):
-            raise Unauthorized(f"a frame on {subject!r} by {opened.source!r} says that it is by {frame.source!r}")
+            raise Unauthorized(f"a frame on {subject!r} by {opened.source!r} claims to be from {frame.source!r}")
         for name in frame.sources and set(frame.sources):
             if name != opened.source and not opened.speaks_as(name):
-                raise Unauthorized(f"answers on {subject!r} by {opened.source!r} say that they are by {name!r}")
+                raise Unauthorized(f"answers on {subject!r} by {opened.source!r} claim to be from {name!r}")
         return frame
 
 
 class FrameSubscription:
-    """Reads what comes and hands it to a listener. A node of many agents has several for each, so they are small.
+    """Decodes the messages of one subscription, and passes them to a listener.
+
+    A node has several of these for each agent, so they are kept small.
 
     Args:
-        bus: the node's.
-        name: tells the subscriptions of a node apart, for its guard.
-        type_name: the type expected there; if empty, the subject's last token says it.
-        listener: hears each message.
+        decoder: The node's decoder.
+        name: Identifies the subscription to the node's guard.
+        type_name: The expected type. If it is empty, the subject's last token names the type.
+        listener: Receives each decoded message.
     """
 
     __slots__ = ("_decoder", "_listener", "_name", "_type_name")

@@ -1,8 +1,8 @@
-"""The realm's streams of durable events: the log of published events, the dead letters, the record of attempts, and the
-content of events that are larger than the broker takes.
+"""The realm's streams for durable events.
 
-They are made when they are first needed. Their names follow the realm's; their subjects are ``{realm}.log.>``,
-``{realm}.dead.>``, ``{realm}.seen.>`` and ``{realm}.content.>``.
+There are four: the event log (``{realm}.log.>``), the dead letters (``{realm}.dead.>``), the record of seen events and
+attempts (``{realm}.seen.>``), and the payloads of events above the broker's limit (``{realm}.content.>``). Each stream
+is named after the realm, and is created when it is first needed.
 """
 
 from __future__ import annotations
@@ -20,36 +20,36 @@ DEAD_BEHAVIOR = "Agentbus-Dead-Behavior"
 DEAD_ATTEMPTS = "Agentbus-Dead-Attempts"
 DEAD_SEQUENCE = "Agentbus-Dead-Sequence"
 DEAD_CONSUMER = "Agentbus-Dead-Consumer"
+"""The consumer that gave up on the event. Letters of the first release do not have this header."""
 DEAD_ID = "Agentbus-Dead-Id"
-"""The ``Nats-Msg-Id`` of a foreign client's event. Under its own name it would be the letter's."""
-"""The consumer that gave it up. Letters of the first release have none."""
+"""The ``Nats-Msg-Id`` of a plain client's event. Under its original name, it would become the letter's id."""
 DEAD_REST = "Agentbus-Dead-Rest"
-"""The number of the message with the second half."""
+"""The sequence number of the message that holds the second half of a split event."""
 DEAD_BODY = "Agentbus-Dead-Body"
-"""In letters of the first release: the event was too large for a letter, and stands in the log, at its sequence."""
+"""Marks a letter of the first release whose event was too large to copy, and is only in the log."""
 DEAD_CONTENT = "Agentbus-Dead-Content"
-"""Where the event's content was, and the number of the last message with what is kept of it here. Those messages have
-the number of the one before."""
+"""The original location of a large payload, and the number of its last piece. In a piece, the number is that of the
+previous piece."""
 CONTENT_SHARE = 4
-"""How many times the log's size the content of events may have."""
+"""The size of the content stream, as a multiple of the log's size."""
 CONTENT_MARGIN_S = 3600.0
-"""Seconds for which content is kept longer than its event, which is stored after it."""
+"""Seconds for which a payload outlives its event. The payload is stored before the event."""
 SEEN_BYTES = 64 << 20
-"""Size of the stream of seen events, in bytes. A page takes some hundred bytes, and each key, consumer and node up to
-half a mebibyte. If the stream is full, no signed event is handled."""
+"""The size of the stream of seen events, in bytes. A page takes a few hundred bytes, and each combination of key,
+consumer and node up to 512 KiB. While the stream is full, no signed event is handled."""
 SEEN_S = 30 * 86400.0 + 3604.0
-"""For how long: somewhat longer than a signed event is good."""
+"""Seconds for which seen events are remembered, which is slightly longer than a signed event is valid."""
 
 
 def log_spec(realm: str, limits: StreamLimits) -> StreamSpec:
-    """The stream of published events."""
+    """Describe the stream of published events."""
     return StreamSpec(
         name=f"agentbus_{realm}_log", subjects=(f"{realm}.log.>",), limits=limits, bursts=True, shrink=limits.shrink
     )
 
 
 def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
-    """The stream of dead letters. No age limit drops them; streams of the first release had one."""
+    """Describe the stream of dead letters. It has no age limit, but a stream made by the first release has one."""
     return StreamSpec(
         name=f"agentbus_{realm}_dead",
         subjects=(f"{realm}.dead.>",),
@@ -61,7 +61,7 @@ def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
 
 
 def seen_spec(realm: str, replicas: int, age_s: float = SEEN_S) -> StreamSpec:
-    """The stream of seen events: which durable events nodes have seen. Each node writes under its own name."""
+    """Describe the stream that records which durable events nodes have seen. Each node writes under its own name."""
     return StreamSpec(
         name=f"agentbus_{realm}_seen",
         subjects=(f"{realm}.seen.>",),
@@ -73,12 +73,13 @@ def seen_spec(realm: str, replicas: int, age_s: float = SEEN_S) -> StreamSpec:
 
 
 def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = None) -> StreamSpec:
-    """The stream of the content of large events. It refuses new content when it is full: dropping the oldest would take
-    it from events that are still in the log.
+    """Describe the stream of the payloads of large events.
+
+    When it is full, it refuses new payloads, because the oldest ones may belong to events that are still in the log.
 
     Args:
-        limits: those of the log.
-        log_age_s: how long the log keeps events, if it is known not to follow `limits`.
+        limits: The limits of the log.
+        log_age_s: The log's actual age limit, if it is known. It may differ from `limits`.
     """
     size, age_s = limits.max_bytes, limits.max_age_s if log_age_s is None else log_age_s
     room = size if size < 0 else CONTENT_SHARE * size
@@ -97,17 +98,16 @@ def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = Non
 
 
 class DurableStreams:
-    """The durable side of one realm, as one node sees it.
+    """Creates a realm's streams on demand, and remembers which of them exist.
 
     Args:
-        transport: the wire.
-        subjects: the realm's.
-        limits: of the log and of the dead letters.
+        transport: The connection to the broker.
+        subjects: The realm's subjects.
+        limits: The limits of the log and of the dead letters.
 
     Attributes:
-        subjects: the realm's.
-        log, dead, seen, content: the streams' names.
-        when_ready: called once the log and the stream of dead letters are there.
+        log, dead, seen, content: The names of the streams.
+        when_ready: Called once, when the log and the dead-letter stream exist.
     """
 
     def __init__(self, transport: Transport, subjects: Subjects, limits: StreamLimits) -> None:
@@ -127,12 +127,11 @@ class DurableStreams:
 
     @property
     def ready(self) -> bool:
-        """Whether the streams are known to be there."""
+        """Whether the log and the dead-letter stream are known to exist."""
         return self._ready
 
     async def ensure(self) -> None:
-        """Makes the log and the stream of dead letters unless they are known to be there. Raises `StorageFailed`,
-        `NotConnected`."""
+        """Create the log and the dead-letter stream if necessary. Raises `StorageFailed`, `NotConnected`."""
         if self._ready:
             return
         async with self._lock:
@@ -144,7 +143,7 @@ class DurableStreams:
                     self.when_ready()
 
     async def ensure_seen(self) -> None:
-        """The same for the stream of seen events."""
+        """Like `ensure`, for the stream of seen events."""
         if self._seen_ready:
             return
         async with self._lock:
@@ -153,7 +152,7 @@ class DurableStreams:
                 self._seen_ready = True
 
     async def ensure_content(self) -> None:
-        """The same for the stream of the content of large events."""
+        """Like `ensure`, for the content stream."""
         if self._content_ready:
             return
         await self.ensure()
@@ -166,19 +165,18 @@ class DurableStreams:
                 self._content_ready = True
 
     async def drop_content(self, margin_s: float = CONTENT_MARGIN_S) -> int:
-        """Removes the content of events that the log's limits have dropped; returns how many messages that were. Only
-        for a node that may purge streams.
+        """Remove the payloads of events that the log has dropped, and return the number of removed messages.
+
+        The node needs the permission to purge streams. JetStream cannot link messages of two streams, so they are
+        matched by time: a payload is stored just before its event. Retrying a dead letter stores its payload again.
 
         Args:
-            margin_s: how long before its event content may have been stored.
-
-        Nothing in JetStream ties messages of two streams together, so time does: content is stored just before its
-        event. That of returned dead letters is stored anew.
+            margin_s: How long before its event a payload may have been stored.
         """
         if not self._content_ready:
             return 0
         oldest = await self._transport.after(self.log, f"{self._realm}.log.>", 0)
-        if oldest is None or self._dropped == (oldest.sequence, margin_s):  # each look at content costs a piece of it
+        if oldest is None or self._dropped == (oldest.sequence, margin_s):  # a scan downloads pieces of payloads
             return 0
         pattern, before, number = f"{self._realm}.content.>", oldest.time_s - margin_s, 0
         while (message := await self._transport.after(self.content, pattern, number)) and message.time_s < before:

@@ -1,8 +1,8 @@
-"""Requests of this node whose agent has given no sign of life yet. If its process died at once, none will come.
+"""Detects requests whose responder died before its first heartbeat.
 
-An agent of an earlier release gives no signs, and one that computes in the event loop gives its first one late. So
-silence alone says nothing. After three seconds of it the broker is asked whether anybody listens for the agent any
-more: only if nobody does, the request ends. If others have the same name, it goes on until its own deadline.
+Silence alone proves nothing. An agent of an older release sends no heartbeats, and an agent that blocks its event loop
+sends the first one late. So after three seconds of silence the node pings the agent, and fails the request only if the
+broker reports no subscriber. If other agents have the same name, the request waits until its deadline.
 """
 
 from __future__ import annotations
@@ -18,19 +18,15 @@ from ._ping import PingCall
 from ._request_call import RequestCall
 
 SILENCE_S = 3.0
-"""Seconds without a sign after which the broker is asked."""
+"""Seconds without a heartbeat after which the agent is pinged."""
 LOOK_S = 0.5
-"""Seconds between two looks."""
+"""Seconds between two checks."""
 PATIENCE_S = 2.0
-"""Seconds after which an unanswered question is repeated."""
+"""Seconds after which an unanswered ping is repeated."""
 
 
 class FirstHeartbeatTimer:
-    """One node's.
-
-    Args:
-        bus: the node's.
-    """
+    """Pings the agents that have not sent a first heartbeat for one of this node's calls."""
 
     __slots__ = ("_asked", "_calls", "_deadlines", "_due_s", "_linked_s", "_loop", "_since", "_transport")
 
@@ -44,17 +40,17 @@ class FirstHeartbeatTimer:
         self._linked_s = self._due_s = 0.0
 
     def expect(self, call: RequestCall) -> None:
-        """That call waits for its first sign."""
+        """Start to time a call that waits for its first heartbeat."""
         if call.port is not None and call.of:
             if not self._since:
                 self._look_soon()
             self._since[call.sequence] = self._loop.time()
 
     def expire(self) -> None:
-        """Looks at the calls."""
+        """Check the calls, and ping the agents that have been silent for too long."""
         now = self._loop.time()
         if not self._transport.connected or now - self._due_s > LOOK_S:
-            self._linked_s = now  # no sign could come, or this node has stood still: the silence is its own
+            self._linked_s = now  # this node was disconnected or blocked, so the silence does not count
         silent: dict[str, list[RequestCall]] = {}
         for number, since_s in list(self._since.items()):
             call = self._calls.get(number)
@@ -78,19 +74,19 @@ class FirstHeartbeatTimer:
         port.ping(PingCall(self._loop.create_future(), name, _LivenessCheck(self, calls), PATIENCE_S))
 
     def answered(self, question: RequestCall) -> None:
-        """That question has ended."""
+        """Clean up after a ping has ended."""
         self._asked.discard(question.of)
         question.end()
         self._calls.remove(question)
 
     def forget(self, calls: Sequence[RequestCall]) -> None:
-        """These calls are not looked at any more."""
+        """Stop timing these calls."""
         for call in calls:
             self._since.pop(call.sequence, None)
 
 
 class _LivenessCheck:
-    """Whether the agent of these calls is there."""
+    """Applies the outcome of one ping to the calls that wait for the pinged agent."""
 
     __slots__ = ("_calls", "_timer")
 
@@ -99,11 +95,11 @@ class _LivenessCheck:
         self._calls = calls
 
     def check_no_more(self) -> None:
-        """It is, and of an earlier release: it may stop listening before it answers, without a sign."""
+        """Stop timing the calls. An agent of an older release may unsubscribe before it replies."""
         self._timer.forget(self._calls)
 
     def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """The answer has come, or never will."""
+        """Fail the calls if the agent has no subscription left."""
         self._timer.answered(call)
         if not isinstance(error, NoResponders):
             return

@@ -27,15 +27,15 @@ from ._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
 
 @dataclass(slots=True)
 class BusCounters:
-    """The counts of a bus since it began.
+    """Totals since the bus was created.
 
     Attributes:
-        frames_sent, frames_received: frames, foreign messages included.
-        messages_sent: messages in frames sent.
-        malformed: inbound bytes that were no frame of a known version, or that the guard refused.
-        lost: messages that could not be sent after the call of their sender had returned, and large ones that came and
-            could not be had whole.
-        unheard: messages that were sent to an agent that is not there.
+        frames_sent, frames_received: Frames, including the messages of plain clients.
+        messages_sent: Messages in the frames that were sent.
+        malformed: Incoming messages that were not a frame of a known version, or that the guard refused.
+        lost: Messages that could not be sent after the sender's call had returned, and incoming large messages that
+            could not be fetched.
+        unheard: Messages that were sent to an agent that is not running.
     """
 
     frames_sent: int = 0
@@ -101,19 +101,22 @@ class FrameSender:
         )
 
     def take_numbers(self, count: int) -> int:
-        """The first of `count` fresh sequence numbers."""
+        """Reserve `count` sequence numbers, and return the first."""
         first = self._sequence
         self._sequence = first + count
         return first
 
     def hold(self) -> None:
-        """Sends all further messages of this turn of the event loop at its end, with one write."""
+        """Delay all further messages of this loop iteration until its end, so that they share one write."""
         if not self._turn_open:
             self._turn_open = True
             self.loop.call_soon(self.end_turn)
 
     def gathered(self, lane: MessageBatch) -> None:
-        """The lane has got its first message: it goes at once when the turn has sent nothing yet, else at its end."""
+        """Schedule a batch that has received its first message.
+
+        The batch is sent at once if this loop iteration has sent nothing yet, and otherwise when the iteration ends.
+        """
         if self._turn_open:
             self.yield_to(lane)
             self.gathering[lane.source, lane.subject] = lane
@@ -123,13 +126,13 @@ class FrameSender:
         self.emit(lane)
 
     def yield_to(self, lane: MessageBatch) -> None:
-        """Sends the messages of another lane of the same sender to the same subject first, which keeps their order."""
+        """Keep the order of messages by first sending any other batch from the same sender to the same subject."""
         earlier = self.gathering.pop((lane.source, lane.subject), None)
         if earlier is not None and earlier is not lane and earlier.payloads:
             self.emit(earlier)
 
     def end_turn(self) -> None:
-        """Completes and sends the frames of all lanes."""
+        """Send all waiting batches."""
         self._turn_open = False
         if self.gathering:
             dirty, self.gathering = self.gathering, {}
@@ -140,16 +143,16 @@ class FrameSender:
                 self.emit(lane)
 
     def emit(self, lane: MessageBatch, nobody: Callable[[], None] | None = None) -> None:
-        """Completes a lane's frame and sends it. If that fails, its calls fail, and other messages are counted.
+        """Send a batch as one frame. If that fails, its calls fail, and its other messages are counted as lost.
 
         Args:
-            nobody: called if the broker says that nobody has got the frame.
+            nobody: Called if the broker reports that the frame had no subscriber.
         """
         frame, calls = lane.take(self.epoch, self.take_numbers(len(lane.payloads)), self.clock_us())
         self._send(lane.subject, frame, calls, nobody)
 
     def begins_turn(self) -> bool:
-        """Whether this turn of the event loop has sent nothing yet. The next message goes at once then, by itself."""
+        """Return whether this loop iteration has sent nothing yet. The caller then sends its message at once."""
         if self._turn_open:
             return False
         self._turn_open = True
@@ -159,11 +162,11 @@ class FrameSender:
     def send_one(
         self, lane: MessageBatch, payload: bytes, deadline_ms: int, call: RequestCall | None, answer: int = 0
     ) -> None:
-        """Sends a request or an answer without a cause in a frame of its own; otherwise like `emit`.
+        """Like `emit`, for a single request or reply that has no cause.
 
         Args:
-            deadline_ms, call: of a request.
-            answer: of an answer, the number of the request.
+            deadline_ms, call: The deadline and the call of a request.
+            answer: For a reply, the sequence number of its request.
         """
         if self.gathering:
             self.yield_to(lane)
@@ -206,7 +209,7 @@ class FrameSender:
             if nobody is not None:
                 self.calls.unheard.watch(first, nobody)
             for number, call in enumerate(calls, first):
-                if call.future.done():  # it was left before it was sent
+                if call.future.done():  # the call was abandoned before it was sent
                     call.sequence = number
                     self.calls.leave(call)
                 else:
@@ -231,11 +234,11 @@ class FrameSender:
         self.counters.lost += len(frame.payloads)
 
     def _unsent(self, subject: str, raised: Exception, calls: Sequence[RequestCall], frame: Frame) -> None:
-        """A frame could not be sent: its calls fail, whole answers wait for the next link, the others are counted."""
+        """Handle a failed send. Calls fail, whole replies wait for the reconnect, and the rest is counted as lost."""
         if frame.answers and not frame.parts and isinstance(raised, NotConnected):
             self._late.keep(subject, frame)
             return
-        error = raised if isinstance(raised, AgentBusError) else SchemaMismatch(f"it can't be sent: {raised}")
+        error = raised if isinstance(raised, AgentBusError) else SchemaMismatch(f"the message cannot be sent: {raised}")
         self.counters.lost += len(frame.payloads) - len(calls)
         if isinstance(error, Unauthorized):
             self._on_malformed(subject, error)
@@ -243,13 +246,13 @@ class FrameSender:
             call.fail(error)
 
     def seal(self, subject: str, frame: Frame, reply: str = "", *, durable: bool = False) -> bytes:
-        """The frame's bytes as they travel. Raises `Unauthorized` when the guard refuses its sender."""
+        """Return the frame's bytes on the wire. Raises `Unauthorized` if the guard refuses the sender."""
         for take in self._sealed_takers:
             take(subject, frame)
         return self._signed(encode_frame(frame), subject, reply, frame.source, durable=durable)
 
     def seal_event(self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int) -> bytes:
-        """The same of a durable event, alone in its frame. `lane`, which must be empty, says whose it is."""
+        """Like `seal`, for one durable event. `lane` provides the type and the sender, and must be empty."""
         if cause or self._sealed_takers:
             lane.put(payload, cause)
             frame, _ = lane.take(self.epoch, number, self.clock_us())
@@ -270,12 +273,14 @@ class FrameSender:
 
     @property
     def observed(self) -> bool:
-        """Whether somebody wants to see each frame that is sent."""
+        """Whether a callback of `hand_sealed_to` is registered."""
         return bool(self._sealed_takers)
 
     def hand_sealed_to(self, take: Callable[[str, Frame], None]) -> Callable[[], None]:
-        """Calls `take` with each complete frame and its subject, just before it is sent. The returned function ends
-        that. `take` must neither wait, nor raise, nor change the frame."""
+        """Call `take` with the subject and each complete frame just before the frame is sent.
+
+        `take` must not block, raise or change the frame. The returned function removes the callback.
+        """
         self._sealed_takers += (take,)
 
         def end() -> None:

@@ -1,10 +1,10 @@
-"""Frames: how messages become bytes and come back. Pure.
+"""Encodes and decodes frames. Does no I/O.
 
-A `Frame` holds messages of one type from one sender in columns (docs/wire.md). It begins with the byte ``0x00``, which
-no protobuf message begins with, and a byte of version.
+A `Frame` holds messages of one type from one sender, in columns (docs/wire.md). On the wire it starts with the byte
+``0x00``, which no protobuf message starts with, and a version byte.
 
-Invariants: a column beside the payloads is empty or as long as they are; decoding bytes that break this, or that
-are not a frame of a known version, raises `SchemaMismatch` and nothing else.
+Every column is either empty or as long as the list of payloads. Decoding raises `SchemaMismatch`, and no other error,
+for bytes that break this rule or are not a frame of a known version.
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ from ..wire.v1.frame_pb2 import OneMessage
 from ._budget_references import Payment
 
 PLAIN = b"\x00\x01"
-"""What a frame begins with: the mark and the version."""
+"""The prefix of an unsigned frame: the marker and the version."""
 ONE = b"\x90\x01\x01"
-"""The field `one` of a serialized frame."""
+"""The serialized field `one`, which marks the compact encoding of a frame with a single message."""
 SEALED = b"\x00\x02"
-"""What a frame begins with that a `FrameGuard` has sealed."""
+"""The prefix of a frame that a `FrameGuard` has signed."""
 MAX_NUMBER = 2**63
-"""Sequence numbers are below; an answer, which says them again, always has room for them."""
+"""The limit of sequence numbers. It guarantees that a reply has room to repeat the number."""
 MAX_FRAME_HOPS = 2**31
 MAX_DEADLINE_MS = 0xFFFFFFFF
 CAUSE_BYTES = 24
-"""Most bytes of a cause beside its texts."""
+"""The maximum bytes of a cause, without its strings."""
 PAYMENT_BYTES = 32
-"""Most bytes of its payment beside the texts and the signature."""
+"""The maximum bytes of a cause's payment, without its strings and its signature."""
 MAX_FRAME_MESSAGES = 16384
-"""More messages than that never travel in one frame."""
+"""The maximum number of messages in a frame."""
 EPOCH_CHANCE_BITS = 20
-"""Low bits of an epoch that chance fills: agents of one name on two nodes that begin within one millisecond would
-otherwise give two messages one identity, and a stream would take the second for a duplicate."""
+"""The number of random low bits in an epoch. Without them, agents of the same name on two nodes that start in the same
+millisecond would give two messages the same id, and a stream would drop the second as a duplicate."""
 
 
 @dataclass(frozen=True, slots=True)
 class MessageId:
-    """(sender, epoch, sequence): what makes a message this one and no other. Written ``sender:epoch:sequence``."""
+    """The unique id of a message, written as ``sender:epoch:sequence``."""
 
     source: str
     epoch: int
@@ -57,12 +57,12 @@ class MessageId:
 
 
 class RequestOptions(NamedTuple):
-    """What the sender of requests understands beside one whole answer: signs of life, at least.
+    """What a caller accepts besides one whole reply. Every caller that sends options accepts heartbeats.
 
     Attributes:
-        queue_ms: milliseconds for which a request may wait for its handler; its deadline counts from the handler's
-            begin then. 0: it counts from the sending.
-        window: the first credit for an answer in parts; 0: the answer has to be whole.
+        queue_ms: Milliseconds that a request may wait for its handler. The deadline then counts from the handler's
+            start. With 0, it counts from the moment of sending.
+        window: The initial credit for a streaming reply; 0 if the reply must be whole.
     """
 
     queue_ms: int = 0
@@ -78,13 +78,13 @@ WHOLE = RequestOptions()
 
 
 class Cause(NamedTuple):
-    """What led to a message.
+    """What caused a message.
 
     Attributes:
-        message: the id of the message whose handler sent it.
-        first: the id of the first message of the chain.
-        budget: the budget that pays; None for none.
-        trace: the W3C traceparent that came with that message; empty for none.
+        message: The id of the message whose handler sent this one.
+        first: The id of the chain's first message.
+        budget: The budget that pays, if any.
+        trace: The W3C traceparent that arrived with the causing message; empty if there was none.
     """
 
     message: str = ""
@@ -97,8 +97,10 @@ NO_CAUSE = Cause()
 
 
 def traceparent(first: str, message: str) -> str:
-    """The W3C traceparent that follows from the ids of a chain's first message and of one of its messages; empty
-    without ids. The same wherever it is made, so that it need not travel."""
+    """Derive a W3C traceparent from the ids of a message and of its chain's first message; empty without ids.
+
+    Every node derives the same value, so it need not be sent.
+    """
     if not message:
         return ""
     trace = blake2b(first.encode("utf-8", "replace"), digest_size=16).hexdigest()
@@ -106,13 +108,13 @@ def traceparent(first: str, message: str) -> str:
 
 
 def sender_of(message_id: str) -> str:
-    """The sender in a message's id; empty for the id of a foreign client's message."""
+    """Return the sender in a message id; empty for the id of a plain client's message."""
     parts = message_id.rsplit(":", 2)
     return parts[0] if len(parts) == 3 and parts[1].isdecimal() and parts[2].isdecimal() else ""
 
 
 def cause_bytes(cause: Cause | str) -> int:
-    """The most bytes that it adds to a frame. A text is a traceparent alone."""
+    """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
     message, first, budget, trace = cause
@@ -125,31 +127,31 @@ def cause_bytes(cause: Cause | str) -> int:
 
 
 Head = tuple[str, str, int, int, int, int]
-"""What the messages of a frame share: `Frame`'s type, source, epoch, hops, sequence and time_us."""
+"""The fields that the messages of a frame share: type, source, epoch, hops, sequence and time_us."""
 
 
 class Frame:
-    """Messages of one type as they came: not parsed yet.
+    """Serialized messages of one type. A column that the frame does not use is empty.
 
     Attributes:
-        type: the payloads' full protobuf name.
-        source: who sent it; empty for a foreign client.
-        epoch: when the sender's node began, milliseconds since 1970, and 20 bits of chance below them.
-        hops: how many messages caused one another before these.
-        sequence: the first message's number.
-        time_us: when it was sealed, microseconds since 1970 by the sender's clock.
-        payloads: one entry of bytes a message.
-        deadlines_ms: milliseconds that remained at sealing, 0 for none; or empty.
-        traces: W3C traceparent, or empty strings; or empty.
-        answers: in replies, the sequence number each payload answers; else empty.
-        sources: in replies of several agents of one node, who sends each payload; else empty.
-        asking: in requests, what their sender understands beside one whole answer; None: nothing.
-        parts: in answers in parts, the number of each payload, from 1, and 0 for a `LastPart`; else empty.
-        node: in answers in parts, the node that sends them.
-        causes: what caused the messages, in runs: each cause, and for how many messages it holds.
+        type: The full protobuf name of the payloads.
+        source: The sender; empty for a plain client.
+        epoch: The start of the sender's node in milliseconds since 1970, followed by 20 random bits.
+        hops: The length of the chain of messages that caused these messages.
+        sequence: The sequence number of the first message.
+        time_us: When the frame was completed, in microseconds since 1970 by the sender's clock.
+        payloads: The bytes of each message.
+        deadlines_ms: The milliseconds that each request had left at `time_us`; 0 for no deadline.
+        traces: The W3C traceparent of each message, or an empty string.
+        answers: For replies, the sequence number of each payload's request.
+        sources: For replies from several agents of one node, the sender of each payload.
+        asking: For requests, what the caller accepts besides one whole reply; None for nothing else.
+        parts: For streaming replies, the number of each chunk, from 1. A `LastPart` has the number 0.
+        node: For streaming replies, the node that sends them.
+        causes: The causes of the messages, run-length encoded as pairs of a cause and a count.
     """
 
-    # Defaults of the class: few frames have all of these.
+    # These are class defaults, because most frames use few of them.
     deadlines_ms: Sequence[int] = ()
     traces: Sequence[str] = ()
     answers: Sequence[int] = ()
@@ -201,11 +203,11 @@ class Frame:
             self.causes = causes
 
     def message_id(self, index: int) -> MessageId:
-        """The identity of the message at `index`."""
+        """Return the id of the message at `index`."""
         return MessageId(self.source, self.epoch, self.sequence + index)
 
     def cause(self, index: int) -> Cause:
-        """What caused the message at `index`; `NO_CAUSE` for a first message."""
+        """Return the cause of the message at `index`; `NO_CAUSE` if it starts a chain."""
         for cause, count in self.causes:
             if index < count:
                 return cause
@@ -213,7 +215,7 @@ class Frame:
         return NO_CAUSE
 
     def causes_in(self, start: int, stop: int) -> list[tuple[Cause, int]]:
-        """The causes of the messages from `start` to before `stop`, in runs."""
+        """Return the run-length encoded causes of the messages in ``range(start, stop)``."""
         found: list[tuple[Cause, int]] = []
         place = 0
         for cause, count in self.causes:
@@ -225,7 +227,7 @@ class Frame:
 
 
 def encode_frame(frame: Frame) -> bytes:
-    """The body of a frame, without its first two bytes."""
+    """Serialize a frame, without the two-byte prefix."""
     if len(frame.payloads) == 1 and not (frame.traces or frame.causes or frame.sources or frame.parts):
         deadline_ms = frame.deadlines_ms[0] if frame.deadlines_ms else None
         answer = frame.answers[0] if frame.answers else None
@@ -268,8 +270,10 @@ def encode_frame(frame: Frame) -> bytes:
 
 
 def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None) -> bytes:
-    """The body of the frame of one message without a cause. An answer of 0 is none, and so is a deadline of 0 without
-    `asking`."""
+    """Serialize a frame that holds one message without a cause.
+
+    An `answer` of 0 is omitted. A deadline of 0 is omitted too, unless there is `asking`.
+    """
     wire = OneMessage()
     wire.type, wire.source, wire.epoch, hops, wire.sequence, wire.time_us = head
     wire.payload = payload
@@ -286,7 +290,7 @@ def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking
 
 
 class SingleFrames:
-    """The frames, as they travel unsigned, of single events that nothing has caused: of one type, sender and epoch."""
+    """Encodes unsigned frames of single events that have no cause and share a type, a sender and an epoch."""
 
     __slots__ = ("_begin",)
 
@@ -294,8 +298,8 @@ class SingleFrames:
         self._begin = PLAIN + ONE + OneMessage(type=type_name, source=source, epoch=epoch).SerializeToString()
 
     def encode(self, payload: bytes, sequence: int, time_us: int) -> bytes:
-        """The whole frame of the event with that number."""
-        wire = OneMessage()  # one that is used again would keep all payloads in memory
+        """Return the event's frame, including the prefix."""
+        wire = OneMessage()  # a reused message would keep all payloads in memory
         wire.payload, wire.sequence, wire.time_us = payload, sequence, time_us
         return self._begin + wire.SerializeToString()
 
@@ -321,7 +325,7 @@ def _out_of_range(hops: int, sequence: int) -> SchemaMismatch:
 
 
 def decode_frame(body: bytes) -> Frame:
-    """The frame that `encode_frame` made. Raises `SchemaMismatch` for anything else."""
+    """Parse the result of `encode_frame`. Raises `SchemaMismatch` for any other bytes."""
     try:
         if body[:3] == ONE:
             return _decode_one(body[3:])
@@ -333,12 +337,12 @@ def decode_frame(body: bytes) -> Frame:
     traces = wire.traces[:]
     answers = wire.answers[:]
     sources = wire.sources[:]
-    node = wire.node if answers else ""  # answers in parts have one
+    node = wire.node if answers else ""  # only streaming replies have a node
     parts: Sequence[int] = wire.parts[:] if node else ()
     size = len(payloads)
     hops, sequence = wire.hops, wire.sequence
     if size > MAX_FRAME_MESSAGES:
-        raise SchemaMismatch(f"a frame of {size} messages: {MAX_FRAME_MESSAGES} are allowed")
+        raise SchemaMismatch(f"a frame has {size} messages, but only {MAX_FRAME_MESSAGES} are allowed")
     if hops > MAX_FRAME_HOPS or sequence > MAX_NUMBER:
         raise _out_of_range(hops, sequence)
     if (
@@ -350,7 +354,7 @@ def decode_frame(body: bytes) -> Frame:
         or (parts and len(parts) != size)
     ):
         raise SchemaMismatch(
-            f"a frame's columns do not fit: {size} payloads, {len(deadlines)} deadlines, "
+            f"a frame's columns differ in length: {size} payloads, {len(deadlines)} deadlines, "
             f"{len(traces)} traces, {len(answers)} answers, {len(sources)} sources, {len(parts)} parts"
         )
     head = (wire.type, wire.source, wire.epoch, hops, sequence, wire.time_us)

@@ -1,8 +1,8 @@
-"""Many answers to one question: `gather`.
+"""The call of a `gather`, which collects the replies of several agents to one request.
 
-It ends when `at_most` answers have come, or when each of the named agents has answered or failed. Errors count, too,
-but a good answer may come a moment after a quick error. So the call goes on for `GRACE_S` when answers and errors
-together have reached `at_most`.
+The call ends when `at_most` replies have arrived, or when every named agent has replied or failed. Errors count too,
+but a good reply may arrive just after a quick error. So the call waits for another `GRACE_S` when replies and errors
+together reach `at_most`.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from ._serialization import FAILURE_TYPE, as_error
 R = TypeVar("R", bound=Message)
 
 GRACE_S = 0.5
-"""Seconds for which further answers are taken when answers and errors together are enough."""
+"""Seconds to wait for further replies after replies and errors together have reached `at_most`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reply(Generic[R]):
-    """One agent's answer to a `gather`.
+    """One agent's reply to a `gather`.
 
     Attributes:
-        sender: the answering agent's name.
-        message: its answer.
-        key: the public key that has signed it, 32 bytes; empty without identities.
+        sender: The name of the agent that replied.
+        message: The reply.
+        key: The 32-byte public key that signed the reply; empty in a realm without identities.
     """
 
     sender: str
@@ -40,10 +40,10 @@ class Reply(Generic[R]):
 
 
 class Replies(list[Reply[R]]):
-    """The answers to a `gather`: a list of `Reply` in the order of their arrival.
+    """The result of a `gather`: a list of `Reply` in order of arrival.
 
     Attributes:
-        failures: the agents that answered with an error: name to error.
+        failures: The error of each agent that failed, by the agent's name.
     """
 
     def __init__(self) -> None:
@@ -52,16 +52,16 @@ class Replies(list[Reply[R]]):
 
 
 class GatherCall(RequestCall, Generic[R]):
-    """A request that waits for many answers, until its deadline or `at_most`.
+    """A request that collects replies until its deadline, or until it has `at_most` of them.
 
     Args:
-        parse: reads an answer's bytes of a type.
-        at_most: how many answers are enough; None: as many as come.
-        named: the agents that are asked by name; empty: all that answer the type.
+        parse: Parses a reply, given its type name and its bytes.
+        at_most: The number of replies that is enough; None for no limit.
+        named: The agents that are addressed by name; empty for all agents that handle the type.
 
     Attributes:
-        calls: the requests that bring the answers: this one, or one for each name.
-        gave_up: whether the time was over before there were enough answers.
+        calls: The calls that receive the replies: this call, or one for each named agent.
+        gave_up: Whether the deadline passed before there were enough replies.
     """
 
     __slots__ = ("_closing", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
@@ -97,7 +97,7 @@ class GatherCall(RequestCall, Generic[R]):
             self._heard(source)
 
     def missed(self, source: str, error: AgentBusError) -> None:
-        """That agent will give no answer."""
+        """Record that an agent has failed."""
         if not self.future.done():
             self.replies.failures[source] = error
             self._heard(source)
@@ -157,7 +157,7 @@ class GatherCall(RequestCall, Generic[R]):
 
 
 class NamedCall(RequestCall):
-    """One of the requests of a `gather` that names its agents."""
+    """The request to one agent of a `gather` that names its agents."""
 
     __slots__ = ("_all",)
 

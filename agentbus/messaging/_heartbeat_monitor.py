@@ -1,8 +1,8 @@
-"""Watches the agents that answer this node's calls.
+"""Fails a node's open requests when their responder stops sending heartbeats.
 
-An agent that has a request gives signs of life (`pending`). Three seconds of silence end a call for parts. Another call
-ends only if the broker says, too, that nobody listens on the agent's node any more: a node that is only busy still
-answers. The same holds when the peers' view reports an agent dead.
+An agent sends heartbeats while it has a request (`_accepted_requests`). Three seconds of silence end a streaming call.
+Any other call ends only if the broker also reports that the responder's node has no subscription left, because a node
+that is merely busy will still reply. The broker is also asked when the view of the peers reports the agent as dead.
 """
 
 from __future__ import annotations
@@ -23,23 +23,25 @@ from ._request_call import RequestCall, Responder
 from ._serialization import Frame, Left, Pace, Signs
 
 SILENCE_S = 3.0
-"""Seconds without a sign of life after which an agent is taken for lost."""
+"""Seconds without a heartbeat after which an agent counts as lost."""
 LOOK_S = 0.1
-"""Seconds between two looks at the agents that answer."""
+"""Seconds between two checks of the responders."""
 FRESH_S = 0.5
-"""An agent that has given a sign within so many seconds is alive, whatever the peers' view says."""
+"""An agent whose last heartbeat is younger than this many seconds is alive, whatever the view of the peers reports."""
 ASK_S = 1.0
-"""Seconds between two questions to the broker about one node."""
+"""Seconds between two probes of the same node."""
 
 
 class HeartbeatMonitor:
-    """One node's.
+    """Receives heartbeats and chunks for a node's calls, detects lost responders, and sends cancellations.
 
     Args:
-        bus: the node's.
+        calls: The node's open calls.
+        transport: The connection. Silence does not count while it is down.
+        inbox_of: Returns the inbox for a node's name and epoch.
 
     Attributes:
-        living: the life of the living agent of a name, by the peers' view; 0 if it knows none.
+        living: Returns the epoch of the running agent of a name, according to the view of the peers; 0 if unknown.
     """
 
     __slots__ = (
@@ -67,22 +69,23 @@ class HeartbeatMonitor:
         self.living: Callable[[str], int] = lambda _: 0
 
     def close(self) -> None:
-        """Looks no more."""
+        """Stop the checks."""
         if self._timer is not None:
             self._timer.cancel()
         self._watched.clear()
 
-    # -- signs -----------------------------------------------------------------------------------------------------
+    # -- heartbeats ------------------------------------------------------------------------------------------------
 
     def where(self, node: str, epoch: int) -> str:
-        """A node's inbox. Raises `SchemaMismatch` for a node that has no name."""
+        """Return a node's inbox. Raises `SchemaMismatch` if the node's name is invalid."""
         try:
             return self._inbox_of(check_name(node, "node"), epoch)
         except SubjectError as error:
             raise SchemaMismatch(str(error)) from None
 
     def heard(self, frame: Frame) -> int:
-        """Signs of life have come. Returns how many came from agents that were not asked. Raises `SchemaMismatch`."""
+        """Handle a frame of heartbeats. Return how many came from agents that were not asked. Raises
+        `SchemaMismatch`."""
         strangers = 0
         for payload in frame.payloads:
             try:
@@ -112,12 +115,11 @@ class HeartbeatMonitor:
         return strangers
 
     def parts(self, frame: Frame) -> int:
-        """Parts of answers have come. Returns how many came from agents that were not asked. Raises
-        `SchemaMismatch`."""
+        """Handle a frame of chunks. Return how many came from agents that were not asked. Raises `SchemaMismatch`."""
         strangers = 0
         now, get, epoch, kind = self._loop.time(), self._calls.get, frame.epoch, frame.type
         where = self.where(frame.node, epoch)
-        last, call, responder = -1, None, None  # most parts of a frame are often of one answer
+        last, call, responder = -1, None, None  # consecutive chunks often belong to one reply
         sources = frame.sources or repeat(frame.source)
         for number, source, payload, part in zip(frame.answers, sources, frame.payloads, frame.parts, strict=False):
             if number != last or call is None or responder is None or responder.source != source:
@@ -137,7 +139,7 @@ class HeartbeatMonitor:
         return strangers
 
     def meet(self, call: RequestCall, source: str, epoch: int, where: str, now: float) -> Responder:
-        """The agent that has given a sign that it has the request. It is watched from now on."""
+        """Record that an agent has the request, start to monitor the call, and return the responder."""
         if call.responders is None:
             self._watched[call] = None
             if self._timer is None:
@@ -145,24 +147,26 @@ class HeartbeatMonitor:
         return call.meet(source, epoch, where, now)
 
     def forget(self, call: RequestCall) -> None:
-        """A call has ended."""
+        """Stop monitoring a call that has ended."""
         self._watched.pop(call, None)
 
-    # -- leaving ---------------------------------------------------------------------------------------------------
+    # -- cancellation ----------------------------------------------------------------------------------------------
 
     def leave(self, call: RequestCall, only: Responder | None = None) -> None:
-        """Nobody waits for the answer any more: cancels its handlers, or that of one agent. An agent that has given no
-        sign yet hears it at its first."""
+        """Cancel the handlers of an abandoned call, or only the handler of `only`.
+
+        An agent that has not sent a heartbeat yet gets the cancellation in response to its first one.
+        """
         self._calls.leave(call)
         for responder in (call.responders or {}).values() if only is None else (only,):
             if not responder.over or responder is only:
                 self.tell_left(call.sequence, responder.source, responder.where)
 
     def tell_left(self, number: int, agent: str, where: str) -> None:
-        """Tells an agent's node that nobody waits for an answer, if its call was left."""
+        """Send a cancellation to an agent's node, if the call was abandoned."""
         port = self._calls.left.get(number)
         if port is not None and where:
-            with suppress(AgentBusError):  # there is no link: it hears it at its next sign
+            with suppress(AgentBusError):  # disconnected; the agent's next heartbeat triggers another try
                 port.put(where, Left(agent=agent, request=number), 0, "")
 
     # -- silence ---------------------------------------------------------------------------------------------------
@@ -171,7 +175,7 @@ class HeartbeatMonitor:
         self._timer = None
         now = self._loop.time()
         if not self._transport.connected or now - self._due_s > FRESH_S:
-            self._linked_s = now  # no sign could come, or this node has stood still: the silence is its own
+            self._linked_s = now  # this node was disconnected or blocked, so the silence does not count
         lives: dict[str, int] = {}
         for call in list(self._watched):
             if self._calls.get(call.sequence) is not call:
@@ -181,7 +185,7 @@ class HeartbeatMonitor:
                 if not responder.over and now - responder.heard_s >= FRESH_S:
                     self._look_at(call, responder, now, lives)
         if self._watched:
-            # Many calls take long to look at, so that is done less often.
+            # Checking many calls is slow, so it is done less often.
             self._look_in(max(LOOK_S, 20 * (self._loop.time() - now)))
 
     def _look_in(self, seconds: float) -> None:
@@ -192,8 +196,8 @@ class HeartbeatMonitor:
         source = responder.source
         silent = now - max(responder.heard_s, self._linked_s) >= SILENCE_S
         if silent and call.strict:
-            why = f"{source!r} has given no sign of life for {SILENCE_S:g} s: its process or its connection is lost, or"
-            call.lost(responder, f"{why} it computes in the event loop, where `await ctx.work(function)` helps")
+            why = f"{source!r} has sent no heartbeat for {SILENCE_S:g} s. Its process or its connection is lost, or"
+            call.lost(responder, f"{why} it blocks the event loop. Run slow code with `await ctx.work(function)`.")
             return
         life = lives.get(source)
         if life is None:
@@ -204,7 +208,7 @@ class HeartbeatMonitor:
             self._ask(call, responder.where, now)
 
     def _ask(self, call: RequestCall, where: str, now: float) -> None:
-        """Asks the broker whether anybody listens to a node's inbox."""
+        """Probe a node's inbox, so that the broker reports if it has no subscriber."""
         if call.port is None or now - self._asked.get(where, float("-inf")) < ASK_S:
             return
         self._asked = {inbox: at_s for inbox, at_s in self._asked.items() if now - at_s < ASK_S}
@@ -213,7 +217,7 @@ class HeartbeatMonitor:
             call.port.notify(where, Pace(), partial(self._nobody, where))
 
     def _nobody(self, where: str) -> None:
-        """The broker says that nobody listens to that inbox: the node has ended."""
+        """Fail the calls to a node whose inbox has no subscriber, because that node has ended."""
         for call in list(self._watched):
             for responder in list((call.responders or {}).values()):
                 if responder.where == where and not responder.over and self._calls.get(call.sequence) is call:

@@ -1,7 +1,7 @@
-"""Incoming messages: a frame or a foreign message, with its subject and time. Pure but for the shape of headers.
+"""Incoming messages: a frame or a plain client's message, with its subject and its time of arrival. Does no I/O.
 
-A foreign client sends plain protobuf, or JSON when the header ``Content-Type: application/json`` says so. Errors
-go to it, and come from it, in the headers of NATS's service protocol (ADR-32).
+A plain ("foreign") client does not use agentbus. It sends plain protobuf, or JSON with the header ``Content-Type:
+application/json``. In both directions, errors use the headers of the NATS service protocol (ADR-32).
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ SERVICE_ERROR_CODE = "Nats-Service-Error-Code"
 ERROR_KIND = "Agentbus-Error"
 TIMEOUT_MS = "Agentbus-Timeout-Ms"
 ANSWER = "Agentbus-Answer"
-"""``whole`` asks for one answer, where others would get its parts."""
+"""The value ``whole`` requests one joined reply instead of a streaming reply."""
 PART = "Agentbus-Part"
-"""The number of a part, in an answer in parts."""
+"""The number of a chunk in a streaming reply."""
 PARTS = "Agentbus-Parts"
-"""How many there were, at the end of such an answer."""
+"""The total number of chunks, in the message that ends a streaming reply."""
 BY_CODE: Mapping[str, type[AgentBusError]] = {
     str(kind.code): kind
     for kind in (
@@ -56,11 +56,11 @@ BY_CODE: Mapping[str, type[AgentBusError]] = {
         InvalidBid,
     )
 }
-"""The errors for the codes of foreign agents. 503 stands for several errors, and is taken for `NoResponders`. Any other
-code is a `HandlerFailed`."""
+"""The error class for each status code of a plain service. Several errors share 503, which is read as `NoResponders`.
+Any other code becomes `HandlerFailed`."""
 
 LONGEST_ID = 256
-"""Characters of a foreign client's id that travel as the cause of other messages; a digest stands for a longer one."""
+"""The maximum length of a plain client's message id in a cause. A longer id is replaced by its digest."""
 V = TypeVar("V")
 
 _TRACE = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
@@ -70,31 +70,30 @@ Foreign = Literal["", "protobuf", "json"]
 
 
 class ContractProgress(Protocol):
-    """The contract that a message's handler fulfils. It is notified of its progress. See
-    `bidding._contracts.Engagement`."""
+    """Receives the progress of a handler that fulfils a contract. `agentbus.bidding` implements it."""
 
     def begin(self, stop: Callable[[], None], *, late: bool) -> bool:
-        """The handler is about to run, and `stop` ends it; False: it need not run any more."""
+        """Called before the handler runs; `stop` cancels the handler. Return False if it need not run any more."""
         ...
 
     def end(self) -> None:
-        """The handler has ended, or will never run."""
+        """Called when the handler has ended, or will never run."""
         ...
 
 
 class Inbound:
-    """Messages of one frame as a node received them.
+    """The messages of one frame, as a node received them.
 
     Attributes:
-        frame: the messages, not parsed.
-        subject: the subject on which they came.
-        reply: where answers go; empty when none is wanted.
-        received_s: the time of arrival, by the event loop.
-        foreign: the format of a foreign client; empty for a frame of agentbus.
-        job: the durable delivery it came in, if it did.
-        engagement: the contract that its handler fulfils, if any.
-        opened: the result of the signature check, on a node with a guard.
-        weight: bytes that it takes.
+        frame: The messages, which are not parsed yet.
+        subject: The subject on which they arrived.
+        reply: The reply subject; empty if no reply is expected.
+        received_s: The loop time of their arrival.
+        foreign: The format of a plain client's message; empty for a frame of agentbus.
+        job: The durable delivery that brought them, if any.
+        engagement: The contract that the handler fulfils, if any.
+        opened: The result of the signature check, on a node with a guard.
+        weight: The size in bytes.
     """
 
     __slots__ = (
@@ -138,9 +137,11 @@ class Inbound:
     def foreign_of(
         cls, subject: str, body: bytes, reply: str, headers: Headers | None, type_name: str, received_s: float
     ) -> Inbound:
-        """A foreign message: one payload, whose type the subject or `type_name` says.
+        """Wrap a plain client's message. `type_name`, or else the subject, names its type.
 
-        Raises `SchemaMismatch` for a request whose header of the time limit holds none."""
+        Raises:
+            SchemaMismatch: The timeout header of a request is invalid.
+        """
         kind = type_name or name_of_token(subject.rsplit(".", 1)[-1])
         deadlines_ms = [limit] if reply and headers and (limit := timeout_ms(headers)) else []
         traces = [trace] if headers and _TRACE.fullmatch(trace := header(headers, "traceparent").strip()) else []
@@ -158,22 +159,22 @@ class Inbound:
 
     @property
     def inbox(self) -> str:
-        """Where frames of answers go: the asker's inbox, whatever frame the request came in. Found in `reply`, unless
-        it was given."""
+        """The caller's inbox, to which replies are sent. It is the reply subject without the frame's numbers."""
         if not self._inbox:
             self._inbox = self.reply.rsplit("_", 2)[0]
         return self._inbox
 
     @property
     def stored_id(self) -> str:
-        """The identity of a foreign client's durable event: the id that it gave, or else its number in the stream.
-        Empty for live messages."""
+        """The id of a plain client's durable event, or its sequence number if it has no id. Empty for live messages."""
         job = self.job
         return "" if job is None else header(job.headers or {}, MESSAGE_ID) or str(job.sequence)
 
     def caused(self, index: int) -> Cause:
-        """The cause of the messages that the handler of the message at `index` sends: the same object each time, so
-        that it stands once in a frame."""
+        """Return the cause for messages sent by the handler of the message at `index`.
+
+        Repeated calls return the same object, so that a batch stores the cause only once.
+        """
         if self._caused is None or self._caused[0] != index:
             frame = self.frame
             before = frame.cause(index) if frame.causes else NO_CAUSE
@@ -183,22 +184,26 @@ class Inbound:
         return self._caused[1]
 
     def _foreign_id(self) -> str:
-        """Identifies a foreign client's message for those that it causes. A live request is known by its reply subject,
-        of which only a digest is passed on. Empty for live events."""
+        """Return an id for a plain client's message, for use in causes.
+
+        A live request is identified by a digest of its reply subject. A live event has no id.
+        """
         if self.job is None:
             return _digest(self.reply) if self.reply else ""
         return self.stored_id if len(self.stored_id) <= LONGEST_ID else _digest(self.stored_id)
 
     def read(self, parse: Callable[[bytes], V]) -> list[V]:
-        """The parsed payloads: immutable values, parsed once for all listeners of this node. Listeners that share a
-        frame must pass the same `parse`, which must not raise."""
+        """Return the parsed payloads, which are parsed once for all listeners of this node.
+
+        Listeners that share a frame must pass the same `parse`. It must return immutable values and must not raise.
+        """
         if self._read is None:
             self._read = [parse(payload) for payload in self.frame.payloads]
         return self._read
 
 
 Listener = Callable[[Inbound], None]
-"""Takes incoming messages. Called from the event loop; must neither block nor raise."""
+"""Receives incoming messages. It is called from the event loop, and must not block or raise."""
 
 
 def _digest(text: str) -> str:
@@ -206,7 +211,7 @@ def _digest(text: str) -> str:
 
 
 def header(headers: Headers, name: str) -> str:
-    """A header's value, its name compared without case; the last of several; empty when it is absent."""
+    """Return a header's value, or an empty string. Names are case-insensitive, and the last match wins."""
     wanted, found = name.lower(), ""
     for key, value in headers.items():
         if key.lower() == wanted:
@@ -215,26 +220,25 @@ def header(headers: Headers, name: str) -> str:
 
 
 def is_json(headers: Headers | None) -> bool:
-    """Whether the headers say that a foreign message is JSON."""
+    """Return whether the headers mark a plain client's message as JSON."""
     return headers is not None and header(headers, "Content-Type").partition(";")[0].strip().lower() == JSON_CONTENT
 
 
 def timeout_ms(headers: Headers) -> int:
-    """How long a foreign client waits for its answer, in milliseconds; 0 when it does not say. Raises
-    `SchemaMismatch`."""
-    text = header(headers, TIMEOUT_MS).strip()  # as a NATS server's messages have it already
+    """Return a plain client's timeout in milliseconds, or 0 if it gives none. Raises `SchemaMismatch`."""
+    text = header(headers, TIMEOUT_MS).strip()  # a NATS server strips it too
     if not text:
         return 0
     limit = int(text) if text.isascii() and text.isdecimal() and len(text) <= len(str(MAX_DEADLINE_MS)) else 0
     if not 0 < limit <= MAX_DEADLINE_MS:
         raise SchemaMismatch(
-            f"the header {TIMEOUT_MS} is {text[:40]!r}: write a whole number of milliseconds, 1 to {MAX_DEADLINE_MS}"
+            f"the header {TIMEOUT_MS} is {text[:40]!r}. Use a whole number of milliseconds, 1 to {MAX_DEADLINE_MS}."
         )
     return limit
 
 
 def foreign_headers(failure: Failure, error: BaseException) -> dict[str, str]:
-    """The headers that tell a foreign client of an error."""
+    """Return the headers that report an error to a plain client."""
     code = error.code if isinstance(error, AgentBusError) else HandlerFailed.code
     text = " ".join(failure.text.split()) or failure.kind
     if failure.kind == "HandlerFailed" and failure.error_type:
@@ -243,7 +247,7 @@ def foreign_headers(failure: Failure, error: BaseException) -> dict[str, str]:
 
 
 def foreign_error(headers: Headers | None, note: str = "") -> AgentBusError | None:
-    """The error in a foreign agent's headers, or None. `note` is added to its text."""
+    """Return the error in a plain service's headers, or None. `note` is appended to the error's text."""
     if headers is None:
         return None
     text, code = header(headers, SERVICE_ERROR), header(headers, SERVICE_ERROR_CODE)
@@ -252,6 +256,6 @@ def foreign_error(headers: Headers | None, note: str = "") -> AgentBusError | No
     kind = header(headers, ERROR_KIND)
     if kind:
         return revive(kind, text, "")
-    text = f"{text or 'it did not say why'}{note}"
+    text = f"{text or 'no reason was given'}{note}"
     known = BY_CODE.get(code)
     return known(text) if known else HandlerFailed(text, error_type=f"service error {code}")

@@ -1,8 +1,8 @@
-"""Misspelt names and loosely written times in JSON. Pure.
+"""Detects misspelt names in JSON messages, and accepts loosely written times. Does no I/O.
 
-protobuf's JSON mapping ignores an unknown field, because a newer client may send it. If its name resembles that of a
-field that is missing, it is most likely a misspelling, and ignoring it would change what the message says. Unknown
-values of enums are ignored, too, and have no such excuse.
+Protobuf's JSON mapping ignores unknown fields, because a newer client may send them. But an unknown name that resembles
+a missing field is probably a misspelling, and ignoring it would change the meaning of the message. Protobuf also
+ignores unknown enum values, which this module always rejects.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from ..declared._times import rfc3339
 from ..errors import SchemaMismatch
 
 SHORTEST = 4
-"""Letters of a field's name from which on it can be misspelt. Shorter names are too much alike."""
+"""The minimum length of a field name that is checked for misspellings. Shorter names are too similar to one another."""
 COMPARED = 100
-"""Unknown names of one message that are compared with its fields. More are no slips, and would take long."""
+"""The maximum number of unknown names that are checked in one message. More would be slow, and are not typos."""
 SHOWN = 10
-"""Values of an enum that an error lists."""
+"""The maximum number of enum values that an error lists."""
 _WORD = re.compile(r"[A-Z]*[a-z]+|[A-Z]+|[0-9]+")
 _ANY = "google.protobuf.Any"
 
 
 def check_names(kind: Descriptor, value: Any) -> None:
-    """Checks a JSON value that protobuf has already parsed as a message of type `kind`.
+    """Check a JSON value that protobuf has already parsed as a message of type `kind`.
 
     Raises:
-        SchemaMismatch: an unknown field resembles a missing one, or an enum has no such value; the text names both.
+        SchemaMismatch: An unknown field resembles a missing one, or an enum value does not exist.
     """
     if kind.full_name == _ANY and value:
         inner = descriptor_pool.Default().FindMessageTypeByName(value["@type"].rpartition("/")[2])
@@ -103,7 +103,7 @@ def parse_with_loose_times(message: Message, body: bytes) -> None:
 
 
 def _has_own_json(kind: Descriptor) -> bool:
-    """Whether the mapping has a form of its own for the type, such as a text for a timestamp."""
+    """Return whether the JSON mapping has a special form for the type, such as a string for a timestamp."""
     return kind.full_name.startswith("google.protobuf.")
 
 
@@ -151,15 +151,15 @@ def _check_enum(kind: EnumDescriptor, value: Any) -> None:
             return
     names = [each.name for each in kind.values]
     shown = ", ".join(names[:SHOWN]) + (" and others" if len(names) > SHOWN else "")
-    raise SchemaMismatch(f"{kind.full_name} has no value {value!r}: use one of {shown}")
+    raise SchemaMismatch(f"{kind.full_name} has no value {value!r}. Use one of {shown}")
 
 
 def resembles(name: str, known: str) -> bool:
-    """Whether `name` is most likely a misspelling of `known`.
+    """Return whether `name` is probably a misspelling of `known`.
 
-    It is when they differ only in letter case and underscores, or in one letter: wrong, missing, too many, or swapped
-    with its neighbour. First letters, digits and words of one letter tell fields apart: `height` and `weight`, `line_1`
-    and `line_2`, `position_x` and `position_y`.
+    That is the case if they differ only in case and underscores, or in one letter that is wrong, missing, added or
+    swapped with its neighbour. First letters, digits and one-letter words do distinguish fields, as in `height` and
+    `weight`, `line_1` and `line_2`, or `position_x` and `position_y`.
     """
     ours, theirs = _letters(known), _letters(name)
     if ours == theirs:

@@ -1,12 +1,13 @@
-"""Messages that are larger than the broker takes, on their way in. See `departures` for the other side.
+"""Receives messages above the broker's limit. `_large_send` is the sending side.
 
-A `LargeMessage` has come in place of each. Its bytes are fetched, and the message is handed on as if it had come whole.
+A `LargeMessage` reference arrives in place of each message. The node fetches the payload, and then delivers the message
+as if it had arrived whole.
 
-* **Order**: what comes later from the same sender on the same subject waits for it. Other messages do not.
-* **Memory**: messages are fetched in the order of their arrival, as many at once as `ROOM` has place for. A large
-  message takes no more than its reference until its turn comes.
-* **Answers** end their calls when they have come. Those in parts are fetched when their reader gets to them, so that a
-  slow reader slows its writer down, as with other parts.
+* **Order**: Later messages from the same sender on the same subject wait for it. Other messages do not wait.
+* **Memory**: Payloads are fetched in order of arrival, as many at once as fit into `ROOM`. A waiting message takes only
+  the memory of its reference.
+* **Replies** end their call once they are fetched. A chunk of a streaming reply is fetched when the reader reaches it,
+  so that a slow reader slows down the writer, as it does with small chunks.
 """
 
 from __future__ import annotations
@@ -29,33 +30,37 @@ from ._request_call import RequestCall
 from ._serialization import LARGE_TYPE, Frame, LargeMessage
 
 ROOM = 2 * MOST
-"""Bytes of the messages that are fetched at once, or were and wait for an earlier one."""
+"""The maximum bytes of payloads that are being fetched, or are fetched and wait for an earlier message."""
 AT_ONCE = 16
-"""How many of them there are at most."""
+"""The maximum number of such payloads."""
 WAITING = 16384
-"""Frames that wait for large messages, at most."""
+"""The maximum number of frames that wait behind large messages."""
 WAITING_BYTES = MOST
-"""Their bytes."""
+"""The maximum bytes of those frames."""
 LONGEST_S = 300.0
-"""Seconds after which a message is given up that does not say itself how long it may wait."""
+"""Seconds after which the transfer of a message without a deadline is abandoned."""
 
 
 class _QueuedMessage(NamedTuple):
-    """A message in its turn: `whole` is its transfer; None for one that came whole."""
+    """A message that waits for delivery. `whole` is the task that fetches it; None if it arrived whole."""
 
     inbound: Inbound
     whole: asyncio.Task[Inbound | None] | None
 
 
 class LargeMessageReceiver:
-    """One node's.
+    """Fetches the payloads of a node's incoming large messages, and keeps the messages in order.
 
     Args:
-        carrier: fetches the bytes.
-        port: the node's own.
+        carrier: Fetches the payloads.
+        node: The node's name.
+        inbox: The node's inbox.
+        calls: The node's open calls.
+        refuse, lost: Count and report invalid references and failed transfers; see `Bus`.
+        reply_error: Like `Port.reply_error`, with the sender's name as the first argument.
 
     Attributes:
-        waiting: what has to wait for an earlier large message, by listener, sender and subject.
+        waiting: The messages that wait behind a large message, by listener, sender and subject.
     """
 
     def __init__(self, carrier: PayloadStore, port: Any) -> None:
@@ -75,14 +80,14 @@ class LargeMessageReceiver:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def close(self) -> None:
-        """Gives up what has not come."""
+        """Cancel all transfers."""
         for task in self._tasks:
             task.cancel()
 
     # -- messages to listeners -------------------------------------------------------------------------------------
 
     def take(self, inbound: Inbound, listener: Listener, type_name: str) -> None:
-        """Hands a message to its listener when its turn has come. The listener expects that type, if there is one."""
+        """Deliver a message to its listener, in order. `type_name` is the type that the listener expects, if any."""
         large = inbound.frame.type == LARGE_TYPE
         key = (listener, inbound.frame.source, inbound.subject)
         queue = self.waiting.get(key)
@@ -90,7 +95,7 @@ class LargeMessageReceiver:
             listener(inbound)
             return
         if self._count >= WAITING or self._weight + inbound.weight > WAITING_BYTES:
-            self._give_up(inbound, Busy("too much waits for large messages here: try again"))
+            self._give_up(inbound, Busy("too many messages are waiting behind large messages. Try again later."))
             return
         whole = None
         if large:
@@ -110,16 +115,16 @@ class LargeMessageReceiver:
         self._begin(self._hand_on(key, queue, listener), f"large messages on {inbound.subject}")
 
     def _told(self, inbound: Inbound, type_name: str) -> LargeMessage:
-        """What has come in place of a message. Raises `SchemaMismatch`, `PayloadTooLarge`."""
+        """Return the validated reference in a frame. Raises `SchemaMismatch`, `PayloadTooLarge`."""
         if (count := len(inbound.frame.payloads)) != 1:
-            raise SchemaMismatch(f"{count} large messages in a frame: send each by itself")
+            raise SchemaMismatch(f"{count} large messages in a frame. Send each one separately.")
         told = read_large(inbound.frame.payloads[0])
         if type_name and told.type != type_name:
-            raise SchemaMismatch(f"a {told.type} on a subject of {type_name}")
+            raise SchemaMismatch(f"a {told.type} arrived on a subject for {type_name}")
         return told
 
     async def _hand_on(self, key: Hashable, queue: deque[_QueuedMessage], listener: Listener) -> None:
-        """Hands on what waits, in its order."""
+        """Deliver the queued messages in order."""
         try:
             while queue:
                 inbound, fetching = queue[0]
@@ -136,13 +141,13 @@ class LargeMessageReceiver:
                         told = {"message": f"a listener to {inbound.subject} has failed", "exception": error}
                         self._loop.call_exception_handler(told)
         finally:
-            del self.waiting[key]  # in the same step as the last look into the queue
+            del self.waiting[key]  # no await since the queue was last checked
             for inbound, _ in queue:  # this node is about to end
                 self._count -= 1
                 self._weight -= inbound.weight
 
     async def _whole(self, inbound: Inbound, told: LargeMessage) -> Inbound | None:
-        """The message itself; None if it can't be had, which is told."""
+        """Fetch the message. If that fails, report the failure and return None."""
         frame = inbound.frame
         limit_ms = frame.deadlines_ms[0] if frame.deadlines_ms else 0
         if frame.asking is not None:
@@ -156,18 +161,21 @@ class LargeMessageReceiver:
         return _completed(inbound, told, payload)
 
     async def stored(self, inbound: Inbound, type_name: str) -> Inbound:
-        """A durable event with its content. Raises `ContentFailed`, `StorageFailed`, `DeadlineExceeded`,
-        `SchemaMismatch`."""
+        """Return a durable event with its payload.
+
+        Raises:
+            ContentFailed, StorageFailed, DeadlineExceeded, SchemaMismatch.
+        """
         told = self._told(inbound, type_name)
         if told.holder:
-            raise SchemaMismatch("a durable event whose content is on its publisher's disk")
+            raise SchemaMismatch("a durable event refers to content on its publisher's disk instead of in the stream")
         payload = await self._fetched(told, inbound.subject, LONGEST_S)
         self._leave(len(payload))
         assert inbound.job is not None
         return _completed(inbound, told, payload, LargeJob(inbound.job, told.store, payload))
 
     def _give_up(self, inbound: Inbound, error: AgentBusError) -> None:
-        """A message can't be had. Its sender is told if it waits for an answer; otherwise it is lost, and counted."""
+        """Give up on a message. A request gets the error as its reply, and an event is counted as lost."""
         if not inbound.reply:
             self._lost(inbound.subject, len(inbound.frame.payloads), error)
         self._answer(inbound, error)
@@ -184,7 +192,7 @@ class LargeMessageReceiver:
     # -- answers ---------------------------------------------------------------------------------------------------
 
     def answered(self, frame: Frame) -> int:
-        """Handles a frame of whole answers; otherwise like `Calls.answered`."""
+        """Like `CallRegistry.answered`, for a frame of references to large replies."""
         strangers = 0
         sources = frame.sources or repeat(frame.source)
         for sequence, source, payload in zip(frame.answers, sources, frame.payloads, strict=False):
@@ -193,7 +201,7 @@ class LargeMessageReceiver:
                 continue
             if call.of and call.of != source:
                 strangers += 1
-            elif call.in_parts:  # its reader fetches it
+            elif call.in_parts:  # the stream's reader fetches the payload
                 call.answer(frame.type, source, payload)
             else:
                 call.arriving = True
@@ -212,8 +220,8 @@ class LargeMessageReceiver:
             call.answer(told.type, source, whole)
 
     def resolve(self, reference: bytes, then: Callable[[str | None, bytes | AgentBusError | None], None]) -> None:
-        """Fetches an answer in place of which `reference` has come. Calls `then` with its type and bytes, or with None
-        and the error."""
+        """Fetch the reply that `reference` points to. Call `then` with its type and bytes, or with None and an
+        error."""
 
         async def resolved() -> None:
             try:
@@ -227,18 +235,18 @@ class LargeMessageReceiver:
         self._begin(resolved(), "fetch an answer")
 
     async def fetch(self, told: LargeMessage) -> bytes:
-        """The bytes of an answer. Raises `ContentFailed`, `DeadlineExceeded`, `NotConnected`."""
+        """Return the payload of a reply. Raises `ContentFailed`, `DeadlineExceeded`, `NotConnected`."""
         whole = await self._fetched(told, self._inbox, LONGEST_S)
         self._leave(len(whole))
         return whole
 
-    # -- room ------------------------------------------------------------------------------------------------------
+    # -- memory limit ----------------------------------------------------------------------------------------------
 
     async def _fetched(self, told: LargeMessage, subject: str, limit_s: float) -> bytes:
-        """The bytes of a message, which take room until `_leave` is called."""
+        """Fetch a payload. It counts against `ROOM` until `_leave` is called."""
         try:
             async with asyncio.timeout(limit_s):
-                async with self._turn:  # which lets them in, in order
+                async with self._turn:  # the lock admits the transfers in order
                     while self._fetching and (self._used + told.size > ROOM or self._fetching >= AT_ONCE):
                         self._left.clear()
                         await self._left.wait()
@@ -269,11 +277,11 @@ class LargeMessageReceiver:
 
 
 class LargeJob(JobView):
-    """The delivery of an event that is larger than the broker takes.
+    """The delivery of a durable event above the broker's limit.
 
     Attributes:
-        where: the place of its content in the realm's stream.
-        content: its content.
+        where: The payload's location in the content stream.
+        content: The payload.
     """
 
     __slots__ = ("content", "where")
@@ -285,7 +293,7 @@ class LargeJob(JobView):
 
 
 def _completed(inbound: Inbound, told: LargeMessage, payload: bytes, job: Job | None = None) -> Inbound:
-    """The message that `told` has come in place of."""
+    """Return the message with its payload in place of the reference `told`."""
     frame = inbound.frame
     head = (told.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
     columns = (frame.deadlines_ms, frame.traces)
@@ -297,8 +305,7 @@ def _completed(inbound: Inbound, told: LargeMessage, payload: bytes, job: Job | 
 
 
 def read_large(payload: bytes) -> LargeMessage:
-    """What has come in place of a message. Raises `SchemaMismatch`; `PayloadTooLarge` for what is no message any
-    more."""
+    """Parse a reference. Raises `SchemaMismatch`, or `PayloadTooLarge` if the payload exceeds `MOST`."""
     try:
         told = LargeMessage.FromString(payload)
     except DecodeError as error:

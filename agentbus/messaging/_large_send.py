@@ -1,9 +1,10 @@
-"""Messages that are larger than the broker takes, on their way out. See `arrivals` for the other side.
+"""Sends messages above the broker's limit. `_large_receive` is the receiving side.
 
-Their bytes become content of the sender's node, and a `LargeMessage` goes in their place, to the same subject: it says
-the address of the bytes, which proves them. It is signed as every message is.
+The payload goes into the sender's content store, and a `LargeMessage` reference is sent to the same subject instead.
+The reference holds the payload's content address, against which the receiver verifies the bytes. It is signed like any
+other message.
 
-A queue group rules out the alternative, to send the message in pieces: each piece would go to another member.
+Splitting the message into pieces would not work, because a queue group would give each piece to a different member.
 """
 
 from __future__ import annotations
@@ -16,21 +17,24 @@ from ..errors import ContentFailed, PayloadTooLarge
 from ._serialization import LargeMessage
 
 MOST = 64 << 20
-"""Bytes of the largest message: what a mailbox has room for by default, and protobuf reads well."""
+"""The maximum bytes of a message. That much fits into a default mailbox, and protobuf parses it well."""
 SLOWEST = 1 << 20
-"""Bytes a second that a transfer makes at least. Requests whose time in a queue does not count take longer by that."""
+"""The assumed minimum transfer rate in bytes per second. It extends the deadline of requests whose time in a queue does
+not count."""
 
 
 class PayloadStore(Protocol):
-    """Keeps the bytes of large messages for others, and fetches theirs."""
+    """Stores the payloads of this node's large messages, and fetches the payloads of other nodes."""
 
     async def add(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
-        """Makes the bytes of a message of type `kind` available to whoever hears `subject`. Raises `ContentFailed`."""
+        """Make the payload of a message of type `kind` available to the subscribers of `subject`. Raises
+        `ContentFailed`."""
         ...
 
     async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
-        """Stores the bytes of a durable event in the realm's stream of content; `where` they were before, if they are
-        put back. `fetch` gets them, too.
+        """Store the payload of a durable event in the realm's content stream, where `fetch` also finds it.
+
+        `where` is the earlier location of a payload that is being restored.
 
         Raises:
             StorageFull, StorageFailed, Unauthorized.
@@ -38,25 +42,21 @@ class PayloadStore(Protocol):
         ...
 
     def close(self) -> None:
-        """The node ends."""
+        """Called when the node stops."""
         ...
 
     async def given(self, timeout_s: float) -> None:
-        """Returns when nobody seems to fetch what was added lately, or after that time."""
+        """Wait until no receiver seems to be fetching recent payloads, for at most `timeout_s`."""
         ...
 
     async def fetch(self, told: LargeMessage, subject: str) -> bytes:
-        """The bytes of a message that came on `subject`. Raises `ContentFailed`, `NotConnected`, `Closed`."""
+        """Return the payload of a message that arrived on `subject`. Raises `ContentFailed`, `NotConnected`,
+        `Closed`."""
         ...
 
 
 class LargeMessageSender:
-    """One node's.
-
-    Args:
-        carrier: keeps the bytes.
-        loop: the node's event loop.
-    """
+    """Replaces a node's large payloads by references, and owns the tasks that send them."""
 
     def __init__(self, carrier: PayloadStore, loop: asyncio.AbstractEventLoop) -> None:
         self._carrier = carrier
@@ -64,7 +64,7 @@ class LargeMessageSender:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def pack(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
-        """What to send to `subject` in place of a message. Raises `PayloadTooLarge`, `ContentFailed`."""
+        """Store a payload, and return the reference to send to `subject`. Raises `PayloadTooLarge`, `ContentFailed`."""
         check_size(kind, len(payload))
         try:
             return await self._carrier.add(kind, payload, subject)
@@ -72,7 +72,7 @@ class LargeMessageSender:
             raise unkept(error) from error
 
     async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
-        """What to store in place of a durable event: see `PayloadStore.keep`."""
+        """Store a durable event's payload, and return the reference to publish; see `PayloadStore.keep`."""
         check_size(kind, len(payload))
         return await self._carrier.keep(kind, payload, timeout_s, where)
 
@@ -83,28 +83,28 @@ class LargeMessageSender:
         task.add_done_callback(self._tasks.discard)
 
     async def end(self, timeout_s: float) -> None:
-        """Returns when all of them were sent and fetched, or after that time."""
+        """Wait until all large messages have been sent and fetched, for at most `timeout_s`."""
         until_s = self._loop.time() + timeout_s
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=timeout_s)
         await self._carrier.given(until_s - self._loop.time())
 
     def close(self) -> None:
-        """Gives up what was not sent."""
+        """Cancel the messages that have not been sent."""
         for task in self._tasks:
             task.cancel()
         self._carrier.close()
 
 
 def unkept(error: Exception) -> ContentFailed:
-    """The error of a content store that can't be used."""
+    """Return the error for a content store that cannot be used."""
     return ContentFailed(f"a message above the broker's limit needs the content store: {type(error).__name__}: {error}")
 
 
 def check_size(kind: str, size: int) -> None:
-    """Raises `PayloadTooLarge` for what is no message any more."""
+    """Raise `PayloadTooLarge` if `size` exceeds the limit for large messages."""
     if size > MOST:
         raise PayloadTooLarge(
-            f"{kind} of {size} bytes: a message may have {MOST}. Add the data by `content.put`, and send its "
-            "address, in a field of type `agentbus.content.Blob`"
+            f"{kind} of {size} bytes exceeds the limit of {MOST}. Store the data with `content.put`, and send "
+            "its address in a field of type `agentbus.content.Blob`."
         )

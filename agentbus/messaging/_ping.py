@@ -11,26 +11,26 @@ from ._serialization import FAILURE_TYPE
 
 
 class PingListener(Protocol):
-    """Asks an agent's node for a sign."""
+    """Receives the outcome of a ping."""
 
     def check_no_more(self) -> None:
-        """The agent's node is of an earlier release. `answered` follows."""
+        """The agent's node runs an older release, which does not know pings. `answered` is called next."""
         ...
 
     def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """The sign has come, or never will."""
+        """The ping has ended, with a reply or with `error`."""
         ...
 
 
 class PingCall(RequestCall):
-    """Asks for a sign. Everything that comes in answer is one: an older node knows no `Pace`, and says so."""
+    """The call of a ping. Any reply counts, because an older node does not know `Pace` and replies with an error."""
 
     __slots__ = ("_asker",)
 
     def __init__(
         self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
     ) -> None:
-        super().__init__(future, f"what is sent to {to!r}", timeout_s, to)
+        super().__init__(future, f"a ping to {to!r}", timeout_s, to)
         self._asker = asker
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:

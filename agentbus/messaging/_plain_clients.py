@@ -1,4 +1,4 @@
-"""Answers to clients that do not use agentbus: in plain protobuf or JSON, with errors in the headers of ADR-32."""
+"""Replies to clients that do not use agentbus, in plain protobuf or JSON. Errors use the headers of ADR-32."""
 
 from __future__ import annotations
 
@@ -14,14 +14,11 @@ from ._serialization import to_failure, to_json
 
 
 class PlainClientReplies:
-    """Of one node.
-
-    Args:
-        bus: the node's.
+    """Sends a node's replies to plain clients.
 
     Attributes:
-        listeners: what is to be done when the broker says that nobody listens for the parts of an answer, by the number
-            of `watch_for`; whoever has asked for the number removes it.
+        inboxes_only: Whether replies may go only to inbox subjects, as in a realm with identities.
+        listeners: The callbacks of `watch_for`, by number. The caller of `watch_for` removes its entry.
     """
 
     __slots__ = ("_sender", "_subjects", "inboxes_only", "listeners")
@@ -33,14 +30,17 @@ class PlainClientReplies:
         self.listeners: dict[int, Callable[[], None]] = {}
 
     def watch_for(self, nobody: Callable[[], None]) -> int:
-        """The number with which `answer_part` asks the broker to tell if nobody listens: then `nobody` is called."""
+        """Register a callback for "no responders" on a streaming reply. Return the number for `answer_part`."""
         number = self._sender.take_numbers(1)
         self.listeners[number] = nobody
         return number
 
     def answer_part(self, reply: str, part: Message | None, number: int, watch: int, *, json: bool = False) -> bool:
-        """Sends part `number` of an answer to a client that uses plain protobuf or JSON; without a part, the end of the
-        answer, which had so many. Returns False if the client may get no answer there."""
+        """Send chunk `number` of a streaming reply. If `part` is None, end a reply that had `number` chunks.
+
+        Returns:
+            False if replies to this subject are not allowed.
+        """
         sender = self._sender
         if self.inboxes_only and not self._subjects.is_inbox(reply):
             sender.counters.lost += 1
@@ -56,7 +56,7 @@ class PlainClientReplies:
         return True
 
     def answer(self, reply: str, message: Message | None, error: BaseException | None, *, json: bool = False) -> None:
-        """Answers a request, in JSON if `json`."""
+        """Reply with a message or an error, in JSON if `json` is true."""
         sender = self._sender
         # A foreign client can name any subject for its answer. Outside of the inboxes, it would make use of this node's
         # permissions.
@@ -66,7 +66,7 @@ class PlainClientReplies:
         headers: dict[str, str] = {}
         body = b""
         if error is not None:
-            # The headers repeat its text, and JSON makes it longer, so it may take only a part of the message.
+            # The headers repeat the error's text, and JSON makes it longer, so it gets only a quarter of the limit.
             failure = to_failure(error, sender.transport.max_payload // 4)
             headers = foreign_headers(failure, error)
             body = to_json(failure) if json else failure.SerializeToString()
@@ -74,7 +74,7 @@ class PlainClientReplies:
             try:
                 body = to_json(message) if json else message.SerializeToString()
             except (SchemaMismatch, EncodeError) as unwritable:
-                mismatch = SchemaMismatch(f"the reply can't be written: {unwritable}")
+                mismatch = SchemaMismatch(f"the reply cannot be serialized: {unwritable}")
                 self.answer(reply, None, mismatch, json=json)
                 return
         if json:

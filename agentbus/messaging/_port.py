@@ -36,9 +36,9 @@ class Port(EventPort, DurableEventPort, RequestPort, ReplyPort):
     """One sender on the bus.
 
     Args:
-        bus: the node's.
-        source: the sender's name.
-        ensure_streams: makes the realm's streams of durable events unless they are there.
+        bus: The node's bus.
+        source: The sender's name.
+        ensure_streams: Creates the realm's streams for durable events if they do not exist.
     """
 
     __slots__ = (
@@ -69,12 +69,15 @@ class Port(EventPort, DurableEventPort, RequestPort, ReplyPort):
         self.routes = EMPTY_CACHE
 
     def named(self, source: str) -> Port:
-        """A port of the same node for another sender."""
+        """Return a port of the same node for another sender."""
         return Port(self.bus, source, self._ensure_streams)
 
     def put_to(self, agent: str, message: Message, hops: int, cause: Cause | str) -> tuple[bool, SendWindow | None]:
-        """Sends a message that wants no answer to an agent; otherwise like `post`. Also returns a `SendWindow` if much is on
-        its way there: then await `SendWindow.keep_pace`."""
+        """Like `post`, for a one-way message to an agent.
+
+        Also returns a `SendWindow` if too much data is in flight to that agent. The caller must then await
+        `SendWindow.keep_pace`.
+        """
         congested = self.put(self.bus.subjects.agent(agent, full_name(message)), message, hops, cause)
         if self._pacers is None or len(self._pacers) >= MAX_LANES:
             self._pacers = {}

@@ -36,25 +36,25 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 MAX_LANES = 1024
-"""Lanes a port keeps; more subjects than that are forgotten and made again."""
+"""The size of each of a port's caches. A full cache is cleared."""
 EMPTY_CACHE: Any = MappingProxyType[Any, Any]({})
-"""The lanes of all ports that have sent nothing."""
+"""Shared by all ports in place of their unused caches, which saves memory on nodes with many agents."""
 LaneKey = type[Message] | tuple[type[Message], str] | tuple[type[Message], str, int]
-"""The type of an event, with its topic if it has one, and with its topic and hops if it has hops."""
+"""An event's type, together with its topic and its hops if it has them."""
 
 
 @runtime_checkable
 class RefusableTransport(Protocol):
-    """A transport whose broker may refuse permissions."""
+    """A transport whose broker may refuse the connection for lack of permissions."""
 
     @property
     def refusal(self) -> AgentBusError | None:
-        """Why there is no link, when trying again does not help; None otherwise."""
+        """The reason why the transport is disconnected, if reconnecting cannot help; otherwise None."""
         ...
 
 
 def with_room(lanes: dict[K, V]) -> dict[K, V]:
-    """Those lanes, without any if there is no room for one more."""
+    """Return a writable cache that has room for one more entry. A full cache is cleared."""
     if lanes is EMPTY_CACHE:
         return {}
     if len(lanes) >= MAX_LANES:
@@ -82,12 +82,12 @@ class PortBase:
         return type_name, self.source, bus.epoch, hops, bus.take_numbers(1), bus.clock_us()
 
     def put(self, subject: str, message: Message, hops: int, cause: Cause | str) -> bool:
-        """Sends a message that wants no answer to any subject of the realm; otherwise like `post`."""
+        """Like `post`, for a one-way message to any subject of the realm."""
         lane, payload = self.lane(subject, full_name(message), hops), serialize(message)
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 
     def put_alone(self, subject: str, message: Message, hops: int, cause: Cause | str) -> None:
-        """Like `put`, in a frame of its own, so that a queue group shares message by message."""
+        """Like `put`, but in a frame of its own, so that a queue group can distribute messages one by one."""
         lane = self._new_lane(subject, full_name(message), hops)
         payload = serialize(message)
         self._check(lane, payload, cause)
@@ -96,8 +96,7 @@ class PortBase:
         self.bus.emit(lane)
 
     def notify(self, subject: str, message: Message, nobody: Callable[[], None]) -> None:
-        """Sends a message that wants no answer, in a frame of its own. Calls `nobody` if the broker says that nobody
-        has got it."""
+        """Send a one-way message in a frame of its own. Call `nobody` if the broker reports no subscriber."""
         lane = self._new_lane(subject, full_name(message), 0)
         payload = serialize(message)
         self._check(lane, payload)
@@ -106,8 +105,10 @@ class PortBase:
         self.bus.emit(lane, nobody)
 
     def _begin(self, lane: MessageBatch, payload: bytes, cause: Cause | str) -> bool:
-        """Puts the first message into a frame. The connection is checked only here: it can't change within a turn
-        of the event loop."""
+        """Put the first message into a batch.
+
+        Only the first message checks the connection, because its state cannot change within a loop iteration.
+        """
         bus = self.bus
         self._check(lane, payload, cause)
         if lane.payloads:
@@ -127,7 +128,7 @@ class PortBase:
         asking: RequestOptions | None = None,
         node: str = "",
     ) -> MessageBatch:
-        """The lane to a subject; `key` tells lanes of one subject apart: those that carry calls from the others."""
+        """Return the cached batch for a subject. `key` keeps requests apart from other messages to that subject."""
         lane = self._lanes.get((key, type_name, hops))
         if lane is None:
             lane = self._new_lane(subject or key, type_name, hops, asking, node)
@@ -148,26 +149,30 @@ class PortBase:
         transport = self.bus.transport
         if live and not transport.connected:
             if self.bus.closed:
-                raise NotConnected(f"the node of {self.source!r} was stopped: make and start a new one")
+                raise NotConnected(f"the node of {self.source!r} was stopped. Create and start a new one.")
             if isinstance(transport, RefusableTransport) and (refusal := transport.refusal) is not None:
                 raise refusal
-            raise NotConnected(f"no link to {transport.url}: try again when the node is connected")
+            raise NotConnected(f"not connected to {transport.url}. Try again when the node has reconnected.")
         if self.bus.guard is not None:
             self.bus.guard.vouch(self.source)
         if lane.hops > self.bus.max_hops:
             raise HopLimitExceeded(
-                f"{lane.type_name}: {lane.hops} messages caused one another, the limit is {self.bus.max_hops}: "
-                "look for agents that answer each other for ever, or raise max_hops"
+                f"{lane.type_name}: {lane.hops} messages caused one another, and the limit is {self.bus.max_hops}. "
+                "Look for agents that answer each other in a loop, or raise max_hops."
             )
         if len(payload) + lane.overhead + (cause_bytes(cause) if cause else 0) > transport.max_payload:
             raise PayloadTooLarge(
-                f"{lane.type_name} of {len(payload)} bytes is more than the broker takes ({transport.max_payload}, "
-                f"of which {lane.overhead} go to the frame): send it in parts, or raise the broker's max_payload"
+                f"{lane.type_name} of {len(payload)} bytes exceeds the broker's limit ({transport.max_payload}, "
+                f"of which {lane.overhead} are for the frame). Send it in parts, or raise the broker's max_payload."
             )
 
 
 def warn_of_default_package(transport: Transport, type_name: str) -> None:
-    """Log the warning, at most once for each type in a process."""
+    """Warn once per process when a type that is named after its file is used over NATS.
+
+    The full name of a type is part of its subjects and of its stored events. Without ``package=``, moving the class
+    changes that name. The default must stay because stored data depends on it, so the node warns instead.
+    """
     if type_name not in unreported or transport.url.startswith("memory:"):
         return
     unreported.discard(type_name)

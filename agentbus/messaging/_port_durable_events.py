@@ -40,10 +40,10 @@ class DurableEventPort(PortBase):
     _streams_there: bool
 
     def durable_lane(self, message: Message, topic: str, hops: int) -> MessageBatch:
-        """What `store_in` takes for durable events of that type and topic; kept. Raises `SubjectError`."""
+        """Return the cached batch that `store_in` needs for this type and topic. Raises `SubjectError`."""
         try:
             lane = self._durables.get((message.__class__, topic, hops))
-        except TypeError:  # a topic without a hash, such as a list, is allowed if it is empty
+        except TypeError:  # an unhashable topic, such as a list, is allowed if it is empty
             return self.durable_lane(message, check_topic(topic) or "", hops)
         if lane is None:
             name = full_name(message)
@@ -53,7 +53,7 @@ class DurableEventPort(PortBase):
         return lane
 
     def keep_writer(self, message: Message, topic: str) -> None:
-        """Keeps a writer for further events of that type and topic. One was stored, so their stream is known."""
+        """Cache a writer for this type and topic. One such event must have been stored, so that its stream is known."""
         lane, transport, together = self.durable_lane(message, topic, 0), self.bus.transport, None
         if self.bus.guard is None and isinstance(transport, Gathering):
             together = transport.together(lane.subject)
@@ -61,11 +61,13 @@ class DurableEventPort(PortBase):
         self.writers[type(message), topic or ""] = DurableEventWriter(self.bus, lane, type(message), together)
 
     async def store(self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float) -> Stored:
-        """Publishes a durable event to a subject; see `store_in`."""
+        """Publish a durable event to a subject; see `store_in`."""
         return await self.store_in(self.lane(subject, full_name(message), hops), message, cause, timeout_s)
 
     async def store_in(self, lane: MessageBatch, message: Message, cause: Cause | str, timeout_s: float) -> Stored:
-        """Publishes a durable event, alone in its frame; returns when the stream has it. `lane`: says whose it is.
+        """Publish a durable event in a frame of its own, and return when the stream has stored it.
+
+        `lane` provides the subject, the type and the sender.
 
         Raises:
             StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
@@ -78,7 +80,7 @@ class DurableEventPort(PortBase):
         number = bus.take_numbers(1)
         body = bus.seal_event(lane, payload, cause, number)
         identity = f"{self.source}:{bus.epoch}:{number}"  # its `MessageId`
-        # Only an acknowledgement of its own, which headers get, tells that another message has a signed one's id.
+        # Headers force a separate acknowledgement. Only that shows whether another message has a signed event's id.
         stored = await bus.transport.store(
             subject, body, message_id=identity, headers=None if bus.guard is None else {}, timeout_s=timeout_s
         )
@@ -87,49 +89,51 @@ class DurableEventPort(PortBase):
         return stored
 
     async def _make_streams(self, subject: str, timeout_s: float) -> float:
-        """Makes the realm's streams unless they are there. Returns how much of the time is left."""
+        """Create the realm's streams if they do not exist. Return the seconds that remain of `timeout_s`."""
         until_s = self.bus.loop.time() + timeout_s
         try:
             async with asyncio.timeout(timeout_s):
                 await self._ensure_streams()
         except TimeoutError:
             text = f"{subject}: the realm's streams did not answer within {timeout_s:g} s"
-            raise StorageFailed(f"{text}: is jetstream enabled on the server, and are most servers up?") from None
+            raise StorageFailed(f"{text}. Check that jetstream is enabled and that most servers are up.") from None
         self._streams_there = True
         return max(0.0, until_s - self.bus.loop.time())
 
     async def store_large(
         self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float
     ) -> Stored:
-        """Publishes a durable event that is larger than the broker takes; otherwise like `store`. Returns when the
-        realm's streams have all of it.
+        """Like `store`, for an event above the broker's limit. Return when the streams have stored all of it.
 
         Raises:
-            PayloadTooLarge: it is more than a message may have. StorageFull: there is no room for it.
-            And what `store` raises.
+            PayloadTooLarge: The event exceeds the limit for large messages too.
+            StorageFull: The content stream has no room for the payload.
         """
         if self.bus.departures is None:
-            return await self.store(subject, message, hops, cause, timeout_s)  # which raises
+            return await self.store(subject, message, hops, cause, timeout_s)  # raises PayloadTooLarge
         await self._ensure_streams()
         warn_of_default_package(self.bus.transport, full_name(message))
         large = await self.bus.departures.keep(full_name(message), serialize(message), timeout_s)
         return await self.store(subject, large, hops, cause, timeout_s)
 
     async def _check_stored(self, subject: str, body: bytes, stored: Stored) -> None:
-        """Raises `StorageFailed` if a stored message that has our id is not ours."""
+        """Raise `StorageFailed` if the stream holds a different message under this event's id."""
         kept = await self.bus.transport.after(stored.stream, subject, stored.sequence - 1)
         if kept is None or (kept.sequence, kept.body) != (stored.sequence, body):
-            raise StorageFailed(f"{subject}: another message is stored under this one's id: publish it again")
+            raise StorageFailed(f"{subject}: another message is stored under this event's id. Publish it again.")
 
 
 class DurableEventWriter:
-    """The unsigned events of one type, topic and sender that nothing has caused.
+    """Stores bursts of unsigned durable events that share a type, a topic and a sender, and have no cause.
+
+    `store_in` spends more than half of its time on work that is the same for all such events. A writer does that work
+    once.
 
     Args:
-        sender: the node's.
-        lane: says whose they are.
-        kind: their type.
-        together: stores them; None: each is stored by itself.
+        sender: The node's frame sender.
+        lane: Provides the subject, the type name and the sender.
+        kind: The events' class.
+        together: Stores the events in batches; None if each must be stored separately.
     """
 
     __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_together")
@@ -144,7 +148,7 @@ class DurableEventWriter:
         self._identity = f"{lane.source}:{sender.epoch}:"
 
     def add(self, message: Message) -> asyncio.Future[Stored | Unplaced] | None:
-        """Stores an event with the others of this turn; None, and nothing done: store it by itself."""
+        """Store an event with the others of this loop iteration. Return None if it must be stored separately."""
         sender, together, lane = self._sender, self._together, self._lane
         if together is None or not together.crowded or sender.observed:
             return None
@@ -158,8 +162,10 @@ class DurableEventWriter:
         return together.add(lane.subject, self._frames.encode(payload, number, now_us), f"{self._identity}{number}")
 
     async def again(self, event: Unplaced, timeout_s: float) -> Stored:
-        """Stores an event whose place is not known by itself, under its id. `timeout_s` counts from its first sending.
-        Raises as `Port.store_in`."""
+        """Store an event again under the same id, because its position in the stream is unknown.
+
+        `timeout_s` counts from the first attempt. Raises the same errors as `store_in`.
+        """
         sender = self._sender
         left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
         stored = await sender.transport.store(event.subject, event.body, message_id=event.message_id, timeout_s=left_s)

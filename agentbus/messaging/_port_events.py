@@ -25,11 +25,11 @@ class EventPort(PortBase):
     events: dict[LaneKey, MessageBatch]
 
     def post(self, message: Message, topic: str, hops: int, cause: Cause | str) -> bool:
-        """Publishes an event. Returns whether the connection is congested: then await `writable`.
+        """Publish an event. Return whether the connection is congested; the caller should then await `writable`.
 
         Raises:
-            NotConnected, PayloadTooLarge, HopLimitExceeded, SubjectError; Unauthorized: its node's identity does not
-                cover it.
+            Unauthorized: The node's identity does not allow the event.
+            NotConnected, PayloadTooLarge, HopLimitExceeded, SubjectError.
         """
         kind = type(message)
         key = (kind, topic, hops) if hops else (kind, topic) if topic else kind
@@ -38,12 +38,12 @@ class EventPort(PortBase):
             encode = lane.encode
             payload = encode(message)
         except (EncodeError, TypeError):
-            payload = serialize(message)  # which says what is wrong
+            payload = serialize(message)  # raises a clearer error
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 
     def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> MessageBatch:
         name = full_name(message)
-        serialize(message)  # says so if it is no message
+        serialize(message)  # raises if it is not a message
         lane = self.lane(self.bus.subjects.event(name, topic), name, hops)
         lane.encode = type(message).SerializeToString
         self.events = with_room(self.events)
@@ -51,15 +51,15 @@ class EventPort(PortBase):
         return lane
 
     async def put_large(self, subject: str, message: Message, hops: int, cause: Cause | str) -> bool:
-        """Sends a message that is larger than the broker takes, and wants no answer; otherwise like `put`.
+        """Like `put`, for a message above the broker's limit.
 
         Raises:
-            PayloadTooLarge: it is more than a message may have. ContentFailed: it can't be kept for its receivers.
-            And what `put` raises.
+            PayloadTooLarge: The message exceeds the limit for large messages too.
+            ContentFailed: The payload cannot be stored for its receivers.
         """
         name, payload = full_name(message), serialize(message)
         if self.bus.departures is None:
-            self._check(self._new_lane(subject, name, hops), payload, cause)  # which raises
+            self._check(self._new_lane(subject, name, hops), payload, cause)  # raises PayloadTooLarge
             return self.put(subject, message, hops, cause)
         large = await self.bus.departures.pack(name, payload, subject)
         self.put_alone(subject, large, hops, cause)

@@ -32,7 +32,7 @@ class ReplyPort(PortBase):
     _answers: dict[tuple[str, type[Message], int], MessageBatch]
 
     def reply(self, inbox: str, sequence: int, message: Message, hops: int) -> None:
-        """Answers request number `sequence` of the node whose inbox that is. A reply that can't be sent is counted."""
+        """Reply to request number `sequence` of the node that owns `inbox`. A reply that cannot be sent is counted."""
         lane = self._answers.get((inbox, message.__class__, hops)) or self._answer_lane(inbox, message, hops)
         try:
             payload = serialize(message)
@@ -47,8 +47,8 @@ class ReplyPort(PortBase):
                 self.bus.departures.start(sending, f"{self.source}: answer with a {lane.type_name}")
                 return
             too_large = PayloadTooLarge(
-                f"the reply, a {lane.type_name} of {len(payload)} bytes, is more than the broker takes "
-                f"({self.bus.transport.max_payload}): send it in parts"
+                f"the reply, a {lane.type_name} of {len(payload)} bytes, exceeds the broker's limit "
+                f"({self.bus.transport.max_payload}). Send it in parts."
             )
             self.reply_error(inbox, sequence, too_large, hops)
         elif not lane.payloads and self.bus.begins_turn():
@@ -68,22 +68,22 @@ class ReplyPort(PortBase):
             self.reply(inbox, sequence, large, hops)
 
     def _begin_answers(self, lane: MessageBatch, payload: bytes, sequence: int) -> None:
-        """Puts the first answer into a frame."""
+        """Start a new batch with this reply."""
         if lane.payloads:
             self.bus.emit(lane)
         lane.answer(payload, sequence)
         self.bus.gathered(lane)
 
     def parts_lane(self, inbox: str, type_name: str, hops: int) -> MessageBatch:
-        """Collects parts of answers to one node."""
+        """Return the batch for the chunks of streaming replies to one node."""
         return self.lane(f"{inbox}#", type_name, hops, inbox, node=self.bus.node)
 
     def say(self, lane: MessageBatch, payload: bytes, sequence: int, number: int) -> None:
-        """Sends part `number` of the answer to request `sequence`, or its end as number 0. Raises `PayloadTooLarge`."""
+        """Send chunk `number` of the reply to request `sequence`. Number 0 ends the reply. Raises `PayloadTooLarge`."""
         if len(payload) > lane.limit and len(payload) + lane.overhead > self.bus.transport.max_payload:
             raise PayloadTooLarge(
-                f"part {number}, a {lane.type_name} of {len(payload)} bytes, is more than the broker takes "
-                f"({self.bus.transport.max_payload}): send smaller parts"
+                f"part {number}, a {lane.type_name} of {len(payload)} bytes, exceeds the broker's limit "
+                f"({self.bus.transport.max_payload}). Send smaller parts."
             )
         if lane.add_part(payload, sequence, number):
             return
@@ -98,7 +98,7 @@ class ReplyPort(PortBase):
         return lane
 
     def reply_error(self, inbox: str, sequence: int, error: BaseException, hops: int) -> None:
-        """Answers with an error; its text is cut to the size that the broker takes."""
+        """Reply with an error, whose text is truncated to fit the broker's limit."""
         lane = self.lane(inbox, FAILURE_TYPE, hops)
         room = self.bus.transport.max_payload - lane.overhead
         payload = to_failure(error, room).SerializeToString()
@@ -107,9 +107,12 @@ class ReplyPort(PortBase):
 
 
 def send_note(port: PortBase, inbound: Inbound | None, index: int, note: Signs.Note) -> None:
-    """Sends a note about a request at once. Does nothing for events, and for callers that take no heartbeats."""
+    """Report a change in a request's state to its caller at once; see `RequestCall.noted`.
+
+    Does nothing for events, or for callers that do not accept heartbeats.
+    """
     if inbound is None or inbound.frame.asking is None or not inbound.reply or inbound.foreign:
         return
     note.request = inbound.frame.sequence + index
-    with suppress(AgentBusError):  # without a link, the call goes on as it would with an older node
+    with suppress(AgentBusError):  # if disconnected, the call goes on as it would with an older node
         port.put_alone(inbound.inbox, Signs(node=port.bus.node, notes=[note]), 0, "")

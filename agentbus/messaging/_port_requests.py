@@ -36,24 +36,24 @@ from ._serialization import (
 R = TypeVar("R", bound=Message)
 
 QUEUE_S = 300.0
-"""The longest time that a request without a deadline of its own may wait in its receiver's queue, seconds."""
+"""Seconds that a request without an explicit deadline may wait in its receiver's queue."""
 TIMED = RequestOptions()
-"""A request whose deadline counts from its sending."""
+"""The options of a request whose deadline counts from the moment it is sent."""
 PATIENT = RequestOptions(queue_ms=int(QUEUE_S * 1000))
-"""A request whose time in a queue does not count."""
+"""The options of a request whose deadline does not count the time in the receiver's queue."""
 _CALLS = "*"
-"""All that bid, in place of an agent's name."""
+"""Stands for all bidders in a route's key, in place of an agent's name."""
 
 
 class RequestRoute(Generic[R]):
-    """The route of a port's requests of one type to one receiver: made once, used for each.
+    """The reusable part of a port's requests of one type to one receiver.
 
     Attributes:
-        lane: collects them.
-        alone: whether each travels in its own frame.
-        reply, reply_name: the type of the answers.
-        what: the text for errors.
-        to: the agent that is asked; empty for any.
+        lane: The batch that collects the requests.
+        alone: Whether each request travels in its own frame.
+        reply, reply_name: The class and the full name of the reply type.
+        what: Describes the requests in error messages.
+        to: The receiving agent; empty for any agent.
     """
 
     __slots__ = ("alone", "lane", "reply", "reply_name", "to", "what")
@@ -91,12 +91,12 @@ class RequestPort(PortBase):
         to: str = "",
         asking: RequestOptions | None = TIMED,
     ) -> RequestRoute[R]:
-        """The route of requests of a type.
+        """Create a route for requests of the message's type.
 
         Args:
-            alone: whether each travels in its own frame, as queue groups need it.
-            to: the agent whose answers count; empty for any.
-            asking: what this node understands beside one whole answer; None: nothing.
+            alone: Whether each request travels in its own frame, which queue groups require.
+            to: The agent whose replies count; empty for any agent.
+            asking: What the caller accepts besides one whole reply; None for nothing else.
         """
         name = full_name(message)
         lane = self.lane(f"{subject}?{asking}", name, hops, subject, asking=asking)
@@ -106,7 +106,7 @@ class RequestPort(PortBase):
     def route_to(
         self, message: Message, reply: type[Message], to: str | None, hops: int, asking: RequestOptions = TIMED
     ) -> RequestRoute[Message]:
-        """Where requests to an agent go, or for None to any that answers them; kept."""
+        """Return the cached route to the agent `to`, or to any agent that handles the type if `to` is None."""
         route = self.routes.get((message.__class__, reply, to, hops, asking))
         if route is None:
             subjects, name = self.bus.subjects, full_name(message)
@@ -116,7 +116,7 @@ class RequestPort(PortBase):
         return route
 
     def route_of_calls(self, job: Message, call: Message, reply: type[Message], hops: int) -> RequestRoute[Message]:
-        """Where calls for proposals for a type of job go; kept."""
+        """Return the cached route of the calls for proposals for a type of job."""
         route = self.routes.get((job.__class__, reply, _CALLS, hops, TIMED))
         if route is None:
             warn_of_default_package(self.bus.transport, full_name(job))
@@ -134,14 +134,14 @@ class RequestPort(PortBase):
     async def request(
         self, route: RequestRoute[R], message: Message, timeout_s: float, cause: Cause | str, *, queue_s: float = 0.0
     ) -> R:
-        """Asks one agent and returns its answer. If the caller is cancelled, the agent's handler is, too.
+        """Send a request to one agent, and return its reply. Cancelling the caller also cancels the handler.
 
         Args:
-            queue_s: for a route that is `PATIENT`: how long the request may wait in a queue beside `timeout_s`.
+            queue_s: On a `PATIENT` route, how long the request may wait in a queue in addition to `timeout_s`.
 
         Raises:
-            NoResponders, DeadlineExceeded, Busy, Refused, HandlerFailed, SchemaMismatch, PayloadTooLarge,
-            NotConnected, HopLimitExceeded, Closed.
+            NoResponders, DeadlineExceeded, Busy, Refused, HandlerFailed, SchemaMismatch, PayloadTooLarge, NotConnected,
+                HopLimitExceeded, Closed.
         """
         bus = self.bus
         if timeout_s <= 0:
@@ -152,7 +152,7 @@ class RequestPort(PortBase):
             loop.create_future(), route.what, timeout_s, route.to, self, until_s + queue_s if queue_s else 0.0
         )
         if timeout_s > 2 * LOOK_S:
-            call.due_s = until_s  # noted at the next look
+            call.due_s = until_s  # the registry schedules it at its next check
         else:
             call.bucket = bus.deadlines.add(call, until_s)
         try:
@@ -161,7 +161,7 @@ class RequestPort(PortBase):
         except asyncio.CancelledError:
             bus.lookout.leave(call)
             raise
-        except (DeadlineExceeded, HandlerFailed, Refused) as error:  # others are shared by calls, or say all
+        except (DeadlineExceeded, HandlerFailed, Refused) as error:  # other errors are shared or need no hint
             if isinstance(error, DeadlineExceeded):
                 bus.lookout.leave(call)
             if call.sequence >= 0:
@@ -176,7 +176,7 @@ class RequestPort(PortBase):
         return parse_reply(route.reply, route.reply_name, type_name, payload)
 
     async def request_plain(self, subject: str, message: Message, reply: type[R], timeout_s: float) -> R:
-        """Like `request`, in plain protobuf, to an agent that knows nothing of frames."""
+        """Like `request`, but in plain protobuf, for a service that does not use frames."""
         bus = self.bus
         call = RequestCall(bus.loop.create_future(), f"{full_name(message)} to {subject!r}", timeout_s)
         call.plain = True
@@ -202,15 +202,16 @@ class RequestPort(PortBase):
         at_most: int | None,
         queue_s: float = 0.0,
     ) -> Replies[R]:
-        """Asks all agents, and returns the answers in the order of their arrival. If the caller is cancelled, the
-        agents' handlers are, too.
+        """Send a request to several agents, and return the replies in order of arrival.
+
+        Cancelling the caller also cancels the handlers.
 
         Args:
-            routes: one to all agents, or one to each named agent.
-            queue_s: as for `request`.
+            routes: One route to all agents, or one for each named agent.
+            queue_s: See `request`.
 
         Raises:
-            TooFewReplies: fewer than `at_least`; the answers that came are in the error.
+            TooFewReplies: Fewer than `at_least` agents replied. The error holds the replies that arrived.
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed.
         """
         bus = self.bus
@@ -236,7 +237,7 @@ class RequestPort(PortBase):
                 for each, way in zip(calls, named or (route,), strict=True):
                     self.ask(way, message, each, timeout_s, cause)
                 await call.future
-            if call.gave_up:  # else the others may finish
+            if call.gave_up:  # otherwise the remaining handlers may finish
                 for each in calls:
                     bus.lookout.leave(each)
         except BaseException:
@@ -259,8 +260,9 @@ class RequestPort(PortBase):
     def ask(
         self, route: RequestRoute[R], message: Message, call: RequestCall, timeout_s: float, cause: Cause | str
     ) -> None:
-        """Sends a request, without a deadline if `timeout_s` is infinite. The call gets its answers until it is removed
-        from the calls of the bus.
+        """Send a request without waiting. `call` receives replies until it is removed from the `CallRegistry`.
+
+        An infinite `timeout_s` means no deadline.
 
         Raises:
             NotConnected, PayloadTooLarge, HopLimitExceeded, SchemaMismatch.

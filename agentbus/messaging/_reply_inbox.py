@@ -1,4 +1,4 @@
-"""What comes to a node's own inbox: answers to its requests, signs of life, reports of the broker."""
+"""A node's inbox receives replies to its requests, heartbeats, control messages and the broker's reports."""
 
 from __future__ import annotations
 
@@ -15,18 +15,27 @@ from ._inbound_message import PART, Inbound, Listener, foreign_error, header
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 BROKER_ONLY = ".own.r"
-"""The end of a request's reply subject in a realm of identities: six tokens, to which no role may send. The broker's
-"no responders" comes there; answers go to the subject without it and the numbers before it."""
+"""The suffix of a request's reply subject in a realm with identities. It makes the subject six tokens long, and no role
+may publish to such a subject. The broker's "no responders" arrives there, while replies go to the inbox itself."""
 
 
 class ReplyInbox:
-    """One node's.
+    """Dispatches the messages that arrive in a node's inbox.
 
     Args:
-        bus: the node's.
+        inbox: The inbox subject.
+        decoder: Verifies and decodes frames.
+        calls: Receives whole replies and errors.
+        monitor: Receives heartbeats and chunks.
+        pending: Receives cancellations and credit.
+        plain_listeners: The callbacks for "no responders" on streaming replies to plain clients, by number.
+        refuse: Counts and reports a message that is not accepted.
+        signed: Whether replies must be signed.
 
     Attributes:
-        heard_s: when a message for a listener of `hear` last came, by the event loop.
+        broker_only: Whether "no responders" counts only on subjects that end with `BROKER_ONLY`.
+        on_answer: If set, it is called with the sender of each frame of replies.
+        heard_s: The loop time of the last message for a listener of `hear`.
     """
 
     def __init__(
@@ -60,12 +69,11 @@ class ReplyInbox:
         self.heard_s = float("-inf")
 
     def hear(self, type_name: str, listener: Listener) -> None:
-        """Hands frames of that type that come to this node's inbox and answer no request to `listener`, which may raise
-        `SchemaMismatch`."""
+        """Pass inbox frames of this type to `listener`, unless they are replies. It may raise `SchemaMismatch`."""
         self._heard[type_name] = listener
 
     def receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        """Handles a message to this node's inbox: answers, or a report about requests that have none."""
+        """Handle a frame, a plain reply, or a report about requests that will get no reply."""
         # Step 1: a frame. Each answer in it names its request by the sequence number, so one frame can answer many
         # calls.
         if body[:1] == b"\x00":
@@ -115,8 +123,11 @@ class ReplyInbox:
         self._refuse(subject, Unauthorized(f"{frame.source!r} answered a request to another agent"))
 
     def _answers(self, frame: Frame, key: bytes) -> int:
-        """Handles answers, or what nodes say of requests that are not answered yet. Returns how many came from agents
-        that were not asked. Raises `SchemaMismatch`."""
+        """Handle replies or control messages. Return how many came from agents that were not asked.
+
+        Raises:
+            SchemaMismatch.
+        """
         if not frame.answers:
             take = self._notices.get(frame.type)
             return (take(frame) if take is not None else 0) or 0
@@ -130,14 +141,14 @@ class ReplyInbox:
         return self._calls.answered(frame, key)
 
     def _answered_plainly(self, subject: str, first: int, count: int, body: bytes, headers: Headers | None) -> None:
-        """Handles an answer without a frame. Only a call that was sent without a frame expects one."""
+        """Handle a reply without a frame. Only a request that was sent without a frame expects one."""
         call = self._calls.open_among(first, count)
         if call is None:
             return
         if call.plain:
             error = foreign_error(headers)
             if error is None and headers is not None and header(headers, PART):
-                error = SchemaMismatch(f"{call.what} is answered in parts: ask by `stream`, without plain=True")
+                error = SchemaMismatch(f"{call.what} is answered in parts. Use `stream`, without plain=True.")
             if error is None:
                 call.answer("", "", body)
             else:
@@ -145,7 +156,7 @@ class ReplyInbox:
         elif self._signed:
             # Anybody can have sent it. The call goes on, so that a forged answer can't replace the signed one.
             said = foreign_error(headers) or "plain bytes"
-            self._refuse(subject, Unauthorized(f"an answer that is not signed: {said}"))
+            self._refuse(subject, Unauthorized(f"an answer is not signed: {said}"))
             call.distrusted()
         else:
             # The receiver of the frame can't read frames, so none of its calls will get a better answer.
@@ -154,12 +165,14 @@ class ReplyInbox:
             self._calls.failed(first, count, error or SchemaMismatch(text))
 
     def _nobody(self, subject: str, first: int, count: int) -> None:
-        """Ends requests without responders, if the report comes from the broker."""
+        """Handle "no responders", if the report comes from the broker."""
         call = self._calls.get(first)
         # In a realm of identities only the broker can send to subjects with `BROKER_ONLY`. A plain request can't have
         # such a reply subject, because the agent that answers could not send there either.
         if self.broker_only and not subject.endswith(BROKER_ONLY) and not (call is not None and call.plain):
-            self._refuse(subject, Unauthorized("a report of no responders on a subject that clients may publish to"))
+            self._refuse(
+                subject, Unauthorized("a report of no responders arrived on a subject that clients may publish to")
+            )
             return
         if (listener := self._plain_listeners.get(first)) is not None:
             listener()

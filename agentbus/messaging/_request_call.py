@@ -1,7 +1,13 @@
-"""A call: a request that waits for its answer.
+"""A call is a request that waits for its reply.
 
-A new node that has a request gives signs of life: see `pending`. They move the deadline of a call whose time in a queue
-does not count, and tell where a cancellation goes.
+The node that has the request sends heartbeats (`_accepted_requests`). They extend the deadline of a call whose time in
+a queue does not count, and they show where to send a cancellation.
+
+A heartbeat (`Signs`) can also carry notes, which older nodes ignore as unknown fields. There are two kinds:
+
+* The request has become a durable turn. If the agent's process then stops or is killed, the call does not fail.
+  `agentbus.storage.turns` reads the rest of the reply from the turn's journal.
+* The request waits for a person's approval. A tool that made the request stops its clock meanwhile.
 """
 
 from __future__ import annotations
@@ -30,13 +36,13 @@ from ._serialization import FAILURE_TYPE, Signs, as_error
 R = TypeVar("R", bound=Message)
 
 PROGRESS_S = 1.0
-"""Seconds between two signs of life: so much later than an agent may its requester hear of progress."""
+"""Seconds between two heartbeats, and so the longest delay before a caller learns of progress."""
 _NONE: Bucket = {}
-"""For calls that have no deadline."""
-WITHOUT_FRAMES = "ask an agent that does not use agentbus with plain=True"
+"""The bucket of calls that have no scheduled deadline."""
+WITHOUT_FRAMES = "pass plain=True for an agent that does not use agentbus"
 ON_WAIT: ContextVar[Callable[[RequestCall, str, bool], None] | None] = ContextVar("agentbus_on_wait", default=None)
 """Receives the approvals that calls made in this context wait for. The arguments are the call, the approval's name or
-an empty string at the end of a wait, and whether the report came from a part of the answer instead of a note."""
+an empty string at the end of a wait, and whether the report came from a chunk of the reply instead of a note."""
 
 
 class ControlPort(Protocol):
@@ -55,20 +61,20 @@ class ControlPort(Protocol):
 
 
 class Responder:
-    """An agent that has given a sign that it has a request.
+    """An agent that has confirmed, by a heartbeat or a chunk, that it has a request.
 
     Attributes:
-        source: the agent's name.
-        epoch: the life of its node.
-        where: its node's inbox.
-        heard_s: when the last sign came, by the event loop.
-        begun_s: when its handler was first known to have begun; None: it waits.
-        waited: whether the request was in its queue at a sign.
-        parts: how many parts it has made of the answer.
-        seen: whether the peers' view has had it in this life.
-        over: whether it has answered, or never will.
-        turn: the durable turn that it has made of the request, if any.
-        resumed: the task that reads the rest of that turn's answer from its journal, once this agent is lost.
+        source: The agent's name.
+        epoch: The epoch of the agent's node.
+        where: The inbox of the agent's node.
+        heard_s: The loop time of the last heartbeat.
+        begun_s: When the handler was first reported as started; None while the request is queued.
+        waited: Whether any heartbeat reported the request as queued.
+        parts: The number of chunks that the agent has produced.
+        seen: Whether the view of the peers has listed the agent with this epoch.
+        over: Whether the agent has replied, or never will.
+        turn: The durable turn that the request has become, if any.
+        resumed: The task that reads the rest of the reply from the turn's journal after the agent was lost.
     """
 
     __slots__ = ("begun_s", "epoch", "heard_s", "over", "parts", "resumed", "seen", "source", "turn", "waited", "where")
@@ -87,27 +93,28 @@ class Responder:
 
 
 class RequestCall:
-    """A request that waits for one answer, its bytes and their type.
+    """A request that waits for one reply. `future` receives the reply's type name and bytes.
 
     Attributes:
-        of: the agent whose answer counts; empty for any.
-        plain: whether it was asked in plain protobuf.
-        bucket: where its deadline stands among the node's.
-        deadlines: these, for a call without a port.
-        ends_s: for a call whose time in a queue does not count: when it ends in any case. 0 for other calls.
-        due_s: the deadline, until it is noted; else 0. Few calls last until then.
-        until_s: the deadline, where signs of life have moved it; else 0.
-        port: has sent it; None: it is not to be cancelled where it is answered.
-        responders: the agents that have given signs of life, by name and the life of their node; None: there are none.
-        over: whether the answer to an award has come.
-        strict: whether silence alone ends it.
-        arriving: whether a large answer is being fetched: it may come from others than the agent.
-        in_parts: whether its reader takes the answer part by part, and fetches the large ones.
-        signer: the key that has signed the newest answer; empty without identities.
-        on_wait: see `ON_WAIT`.
+        what: Describes the request in error messages.
+        of: The agent whose reply counts; empty for any agent.
+        plain: Whether the request was sent in plain protobuf.
+        bucket: The call's bucket in the node's deadline queue.
+        deadlines: The deadline queue, for a call without a port.
+        ends_s: The latest possible end of a call whose time in a queue does not count; 0 for other calls.
+        due_s: The deadline while it is not scheduled yet; otherwise 0. Most calls end before it is scheduled.
+        until_s: The extended deadline, if heartbeats have moved it; otherwise 0.
+        port: The port that sent the request; None if the handler must not be cancelled remotely.
+        responders: The agents that have sent heartbeats, by name and epoch; None if there are none.
+        over: Whether the reply to an award has arrived.
+        strict: Whether missing heartbeats alone end the call.
+        arriving: Whether a large reply is being fetched, possibly from other nodes than the agent's.
+        in_parts: Whether the caller reads the reply chunk by chunk, and fetches large chunks itself.
+        signer: The key that signed the latest reply; empty in a realm without identities.
+        on_wait: See `ON_WAIT`.
     """
 
-    # Defaults of the class: most requests are answered before any of these is set.
+    # These are class defaults, because most requests are answered before any of them is set.
     bucket: Bucket = _NONE
     sequence = -1
     plain = False
@@ -138,39 +145,38 @@ class RequestCall:
         self.ends_s = ends_s
         self.on_wait = ON_WAIT.get()
 
-    # -- its time --------------------------------------------------------------------------------------------------
+    # -- deadline --------------------------------------------------------------------------------------------------
 
     def begin(self, deadlines: DeadlineQueue, when_s: float) -> None:
-        """Expires at that time, of the event loop."""
+        """Schedule the deadline for the loop time `when_s`."""
         self.deadlines = deadlines
         self.bucket = deadlines.add(self, when_s)
 
     def end(self) -> None:
-        """Expires no more."""
+        """Cancel the deadline."""
         self.bucket.pop(self, None)
 
     def note(self, deadlines: DeadlineQueue) -> None:
-        """Expires at `due_s`, if that was put off."""
+        """Schedule the deadline `due_s`, if it is not scheduled yet."""
         if self.due_s:
             self.begin(deadlines, self.due_s)
             self.due_s = 0.0
 
     def wait_until(self, when_s: float) -> None:
-        """Expires at another time."""
+        """Move the deadline to `when_s`."""
         deadlines = self.deadlines if self.port is None else self.port.deadlines
         if deadlines is not None:
             self.bucket.pop(self, None)
             self.bucket = deadlines.add(self, when_s)
 
     def allow(self, seconds: float) -> None:
-        """A large message is on its way, which gives no signs of life: moves the deadline by so much, unless the caller
-        has named it."""
+        """Extend the deadline for a large transfer, which sends no heartbeats. An explicit deadline is not extended."""
         if self.ends_s:
             now = self.future.get_loop().time()
             self.until_s = min(self.ends_s, max(self.until_s, now + self.timeout_s) + seconds)
 
     def expire(self) -> None:
-        """The deadline has passed, unless signs of life have moved it."""
+        """Fail the call, unless heartbeats have extended its deadline."""
         if self.until_s > self.future.get_loop().time():
             self.wait_until(self.until_s)
             self.until_s = 0.0
@@ -178,24 +184,24 @@ class RequestCall:
             self.fail(DeadlineExceeded(f"{self.what}: {self._late()}{self.turn_hint()}"))
 
     def turn_hint(self) -> str:
-        """What a timeout error adds if the request has become a durable turn."""
+        """Return the text that a timeout error adds if the request has become a durable turn."""
         turn = next((each.turn for each in (self.responders or {}).values() if each.turn is not None), None)
-        return "" if turn is None else f". The durable turn goes on: read it with follow({turn.id!r}, ...)"
+        return "" if turn is None else f". The durable turn continues. Read it with follow({turn.id!r}, ...)"
 
     def _late(self) -> str:
         responder = next(iter((self.responders or {}).values()), None)
         if responder is None or not self.ends_s:
             return f"no answer within {self.timeout_s:g} s"
         if responder.begun_s is not None:
-            return f"no answer within {self.timeout_s:g} s after its handler had begun: timeout_s= allows more"
+            return f"no answer within {self.timeout_s:g} s after its handler started. Raise timeout_s= to wait longer"
         if self.future.get_loop().time() >= self.ends_s:
             return f"it has waited in the queue of {responder.source!r} for too long"
-        return f"it waited in the queue of {responder.source!r}, which has given no sign for {self.timeout_s:g} s"
+        return f"it waited in the queue of {responder.source!r}, which has sent no heartbeat for {self.timeout_s:g} s"
 
-    # -- what comes ------------------------------------------------------------------------------------------------
+    # -- incoming messages -----------------------------------------------------------------------------------------
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
-        """The answer has come: bytes of type `kind`."""
+        """Handle a whole reply of the type `kind`."""
         if not self.future.done():
             if kind == FAILURE_TYPE:
                 error, responders = as_error(payload), (self.responders or {}).values()
@@ -205,11 +211,11 @@ class RequestCall:
                 self.future.set_result((kind, payload))
 
     def part(self, kind: str, responder: Responder, payload: bytes, number: int) -> None:
-        """A part of an answer has come, or its end as number 0. Only a `PartsCall` asks for parts."""
-        self.fail(SchemaMismatch(f"{self.what}: {responder.source!r} answers in parts, which nobody asked for"))
+        """Handle a chunk, or the end of a stream if `number` is 0. Only a `StreamingCall` accepts chunks."""
+        self.fail(SchemaMismatch(f"{self.what}: {responder.source!r} sent a streaming reply, which was not requested"))
 
     def meet(self, source: str, epoch: int, where: str, now: float) -> Responder:
-        """The agent that has given a sign of life now."""
+        """Record a heartbeat from an agent, and return its `Responder`."""
         responders = self.responders
         if responders is None:
             responders = self.responders = {}
@@ -220,13 +226,15 @@ class RequestCall:
         return responder
 
     def new_responder(self, source: str, epoch: int, where: str, now: float) -> Responder:
-        """An agent that has given its first sign."""
+        """Create the state for an agent at its first heartbeat."""
         return Responder(source, epoch, where, now)
 
     def signed(self, responder: Responder, parts: int, *, begun: bool) -> None:
-        """An agent has the request still; its handler has begun, or waits. If the time in a queue does not count, the
-        deadline follows: from each sign while it waits, then from the handler's begin, or from the last part of an
-        answer that is joined."""
+        """Handle a heartbeat, which reports the request as queued or as started.
+
+        If the time in a queue does not count, the timeout restarts at each heartbeat while the request is queued, at
+        the handler's start, and at each new chunk of a reply that is being joined.
+        """
         now = responder.heard_s
         progress = parts > responder.parts
         moved = not begun or (responder.begun_s is None and responder.waited) or progress
@@ -235,49 +243,49 @@ class RequestCall:
             responder.begun_s = now
         responder.parts = max(parts, responder.parts)
         if moved and self.ends_s:
-            late_s = PROGRESS_S if progress else 0.0  # the next part may come just after a sign
+            late_s = PROGRESS_S if progress else 0.0  # the next chunk may come just after a heartbeat
             self.until_s = min(self.ends_s, now + self.timeout_s + late_s)
 
     def noted(self, responder: Responder, note: Signs.Note) -> None:
-        """An agent has sent a note about the request."""
+        """Handle a note about the request."""
         if note.HasField("turn") and responder.resumed is None:
             responder.turn = note.turn if note.turn.id else None
         elif note.HasField("waits_for") and self.on_wait is not None:
             self.on_wait(self, note.waits_for, False)
 
     def lost(self, responder: Responder, why: str) -> None:
-        """That agent will not answer any more."""
+        """Handle the loss of a responder."""
         responder.over = True
         error = DeadlineExceeded(f"{self.what}: {why}")
         if not resume(self, responder, error):
             self.fail(error)
 
     def fail(self, error: AgentBusError) -> None:
-        """No answer will come."""
+        """End the call with an error."""
         if not self.future.done():
             self.future.set_exception(error)
 
     def missed(self, source: str, error: AgentBusError) -> None:
-        """The answer of that agent can't be had."""
+        """Handle a reply from `source` that could not be fetched."""
         self.fail(error)
 
     def refused(self, error: AgentBusError) -> None:
-        """A client that does not use agentbus answered with an error."""
+        """Handle an error reply from a service that does not use agentbus."""
         self.fail(error)
 
     def distrusted(self) -> None:
-        """An unsigned answer came, which does not count. It may explain why there is no other."""
+        """Mention an ignored unsigned reply in later errors, because it may explain why no other reply arrives."""
         note = f" (an unsigned answer was ignored; {WITHOUT_FRAMES})"
         self.what = self.what.removesuffix(note) + note
 
     def nobody(self) -> None:
-        """There are no responders."""
-        hint = "is the agent running, in this realm? `agentbus ps` shows who is there"
+        """Handle the broker's "no responders"."""
+        hint = "is the agent running in this realm? `agentbus ps` lists the running agents."
         self.fail(NoResponders(f"nobody answers {self.what}: {hint}"))
 
 
 def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:
-    """Continues a call from the journal, if `error` only means that the process serving a durable turn is lost.
+    """Continue a call from the journal, if `error` only means that the process serving a durable turn is lost.
 
     Returns:
         Whether the call goes on, so that the error must not end it.
@@ -299,7 +307,7 @@ def _is_interruption(error: AgentBusError) -> bool:
 
 
 def parse_reply(kind: type[R], name: str, type_name: str, payload: bytes) -> R:
-    """A reply of type `kind`. An empty `type_name`, from a foreign agent, is taken for it. Raises `SchemaMismatch`."""
+    """Parse a reply as `kind`. A plain service's reply has an empty `type_name`. Raises `SchemaMismatch`."""
     if type_name and type_name != name:
         raise SchemaMismatch(f"the reply is a {type_name}, not a {name}")
     try:

@@ -1,12 +1,13 @@
-"""Attempts at a durable event: how many handlers have begun, and when one more is due. Pure.
+"""Counts the attempts at a durable event, and decides whether to retry it. Does no I/O.
 
-JetStream counts deliveries. An event that merely waited in a process that died has been delivered, and not tried. So
-the attempts are counted here, and are kept in pages (`attempt_log`) from the second delivery on. JetStream's own limit,
-``MaxDeliver``, is not used: beyond it JetStream delivers no more, and an event whose handler kills its process each
-time would be lost without a dead letter.
+JetStream counts deliveries, but an event that only waited in a process that died was delivered and never tried. So
+attempts are counted here, and are stored from the second delivery on (`_attempt_store`). JetStream's ``MaxDeliver`` is
+not used. It would silently stop the deliveries, and an event that kills the process each time would be lost without a
+dead letter.
 
-An attempt whose process died, or that ended with a defect, is charged. One that failed with an external cause, such as
-an unavailable database, is not: it is repeated until `PATIENCE_S` after the first attempt.
+An attempt is charged against the limit if its process died or its handler has a bug. An attempt that failed for an
+external reason, such as an unavailable database, is not charged. It is repeated until `PATIENCE_S` after the first
+attempt.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from typing import cast
 from ..errors import AgentBusError, Closed, StorageFailed
 
 PATIENCE_S = 86400.0
-"""Seconds after the first attempt in which failures with an external cause lead to another one."""
+"""Seconds after the first attempt during which external failures are retried."""
 _VERSION = b"\x01"
 _ENTRY = Struct(">Q8sIId")
 
 Event = tuple[int, bytes]
-"""A stored event: its number in the stream, and 8 bytes made of its contents, as a stream that is made anew counts from
-1 again."""
+"""Identifies a stored event by its sequence number and an 8-byte digest. The digest is needed because a recreated
+stream counts from 1 again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +33,9 @@ class Attempts:
     """The attempts at one event.
 
     Attributes:
-        begun: handlers that have begun.
-        charged: of these, those that count towards the limit; the present one does until its end is known.
-        first_s: when the first began, or when the event was first put off: seconds since 1970.
+        begun: How often a handler was started.
+        charged: How many of those attempts count against the limit. The running one counts until its outcome is known.
+        first_s: When the first attempt started or the event was first postponed, in seconds since 1970.
     """
 
     begun: int = 0
@@ -42,44 +43,46 @@ class Attempts:
     first_s: float = 0.0
 
     def next(self, now_s: float) -> Attempts:
-        """With one more that begins now."""
+        """Return a copy with one more attempt, which starts now."""
         return Attempts(self.begun + 1, self.charged + 1, self.first_s or now_s)
 
     def excused(self) -> Attempts:
-        """The present one is not charged."""
+        """Return a copy in which the current attempt is not charged."""
         return replace(self, charged=self.charged - 1)
 
     def patient(self, now_s: float) -> bool:
-        """Whether there is still time to wait for an external cause to end."""
+        """Return whether there is still time to wait for an external failure to end."""
         return not self.first_s or now_s - self.first_s < PATIENCE_S
 
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """How many attempts a behavior makes.
+    """Limits the attempts of a behavior.
 
     Attributes:
-        limit: attempts that are charged at most.
-        exact: charge every attempt, whatever its end.
+        limit: The maximum number of charged attempts.
+        exact: Whether every attempt is charged, whatever its outcome.
     """
 
     limit: int
     exact: bool
 
     def spent(self, attempts: Attempts) -> bool:
-        """Whether no further attempt may begin."""
+        """Return whether the limit is reached."""
         return attempts.charged >= self.limit
 
     def after(self, attempts: Attempts, failure: Exception, now_s: float) -> Attempts | None:
-        """The attempts to store after a failure; None if there is no further attempt."""
+        """Return the attempts to store after a failure, or None if the event must not be retried."""
         if not self.exact and is_external(failure):
             return attempts.excused() if attempts.patient(now_s) else None
         return None if self.spent(attempts) else attempts
 
 
 def is_external(failure: BaseException) -> bool:
-    """Whether an unavailable service, and not the event or its handler, explains a failure: an `OSError`, a
-    `TimeoutError`, an error of agentbus's own that says that a retry helps, or what was raised ``from`` one of them."""
+    """Return whether a failure is due to an unavailable service, and not to the event or its handler.
+
+    That covers `OSError`, `TimeoutError`, retryable agentbus errors, and any error raised ``from`` one of them.
+    """
     if isinstance(failure, BaseExceptionGroup):
         return all(is_external(one) for one in cast("BaseExceptionGroup[BaseException]", failure).exceptions)
     if isinstance(failure, AgentBusError):
@@ -90,15 +93,15 @@ def is_external(failure: BaseException) -> bool:
 
 
 def encode_page(page: dict[Event, Attempts]) -> bytes:
-    """As a page is kept."""
+    """Serialize a page of attempts for the stream."""
     entries = (_ENTRY.pack(*event, known.begun, known.charged, known.first_s) for event, known in page.items())
     return b"".join((_VERSION, *entries))
 
 
 def decode_page(kept: bytes) -> dict[Event, Attempts]:
-    """The reverse of `encode_page`. Raises `StorageFailed` for other bytes."""
+    """Parse the result of `encode_page`. Raises `StorageFailed` for any other bytes."""
     if kept[:1] != _VERSION:
-        raise StorageFailed("the record of attempts at durable events is of another version: update this node")
+        raise StorageFailed("the record of attempts at durable events has an unknown version. Update this node.")
     try:
         return {
             (sequence, mark): Attempts(begun, charged, first_s)

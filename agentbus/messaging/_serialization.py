@@ -1,7 +1,7 @@
-"""Messages and errors: their names, how they become bytes or JSON, and come back. Pure.
+"""Converts messages and errors to and from bytes and JSON. Does no I/O.
 
-Messages travel in frames, see `frames`, whose names are here, too. Whatever is no frame is *foreign*: one plain
-protobuf message, or protobuf's JSON mapping of one.
+Messages travel in frames, and this module re-exports the names of `_frames`. A message without a frame is called
+*foreign*. It is a single protobuf message, either binary or in protobuf's JSON mapping.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ __all__ = [
 FAILURE_TYPE: str = Failure.DESCRIPTOR.full_name
 LARGE_TYPE: str = LargeMessage.DESCRIPTOR.full_name
 _WRAPPERS = {str: "StringValue", bytes: "BytesValue", bool: "BoolValue", int: "Int64Value", float: "DoubleValue"}
-"""The messages of google.protobuf that hold one value."""
+"""The google.protobuf wrapper message for each Python scalar type."""
 
 M = TypeVar("M", bound=Message)
 
@@ -95,7 +95,11 @@ def is_message_type(kind: object) -> bool:
 
 
 def full_name(kind: type[Message] | Message) -> str:
-    """The full protobuf name, ``examples.climate.v1.Reading`` say. Raises `DefinitionError` when it isn't a message."""
+    """Return the full protobuf name, such as ``examples.climate.v1.Reading``.
+
+    Raises:
+        DefinitionError: `kind` is neither a message nor a message class.
+    """
     try:
         return kind.DESCRIPTOR.full_name
     except AttributeError:
@@ -103,7 +107,7 @@ def full_name(kind: type[Message] | Message) -> str:
 
 
 def instead(given: object) -> str:
-    """What to write in place of what is no message, or no message class."""
+    """Return advice on what to write in place of a value that is not a message or a message class."""
     kind = given if isinstance(given, type) else type(given)
     if is_message_type(kind):
         return f"write {kind.__name__}(...)"
@@ -115,10 +119,10 @@ def instead(given: object) -> str:
 
 
 def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
-    """The error as it travels: the nearest of its types that may travel, or else a `HandlerFailed`.
+    """Convert an error for the wire, as its nearest base class that can be sent, or else as `HandlerFailed`.
 
     Args:
-        room: bytes that it may take at most; its texts are cut to that.
+        room: The maximum size in bytes. The strings are truncated to fit.
     """
     limit = max(1, min(2000, room // 8))  # characters; one is four bytes at most, in UTF-8
     if isinstance(error, HandlerFailed):
@@ -128,18 +132,18 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         name, text = _nearest(error, FINER, type(error).__name__), said(error)
     failure = Failure(kind=kind, text=clip(text, limit), error_type=clip(name, min(200, limit)))
     retryable = isinstance(error, AgentBusError) and bool(error.retryable)
-    if retryable is not revive(kind, "", failure.error_type).retryable:  # an error of an application's own
+    if retryable is not revive(kind, "", failure.error_type).retryable:  # an error class of the application
         failure.retryable = retryable
     return failure
 
 
 def _nearest(error: BaseException, kinds: Mapping[str, type[AgentBusError]], default: str) -> str:
-    """The name of the first of these kinds that the error is of."""
+    """Return the name of the error's nearest base class in `kinds`, or `default`."""
     return next((base.__name__ for base in type(error).__mro__ if kinds.get(base.__name__) is base), default)
 
 
 def as_error(payload: bytes) -> AgentBusError:
-    """The error that a `Failure`'s bytes say."""
+    """Return the error that a serialized `Failure` describes."""
     try:
         failure = Failure.FromString(payload)
     except DecodeError as error:
@@ -151,16 +155,15 @@ def as_error(payload: bytes) -> AgentBusError:
 
 
 def clip(text: str, limit: int = 2000) -> str:
-    """At most `limit` characters, the cut marked; without lone surrogates, which protobuf refuses."""
+    """Truncate a string to `limit` characters with an ellipsis, and replace lone surrogates, which protobuf rejects."""
     short = text if len(text) <= limit else f"{text[: limit - 1]}…"
     return short.encode("utf-8", "replace").decode("utf-8")
 
 
 def parse_json(kind: type[M], body: bytes) -> M:
-    """A message from protobuf's JSON mapping. Unknown fields are ignored unless they look misspelt (`json_names`).
-    Raises `SchemaMismatch`."""
+    """Parse protobuf's JSON mapping. Unknown fields are ignored unless they look misspelt. Raises `SchemaMismatch`."""
     if body.lstrip()[:1] != b"{" and not full_name(kind).startswith("google.protobuf."):
-        raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it begins without a brace")
+        raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it does not start with a brace")
     try:
         parse_with_loose_times(message := kind(), body)
     except (json_format.ParseError, RecursionError, ValueError, TypeError, AttributeError) as error:
@@ -170,16 +173,17 @@ def parse_json(kind: type[M], body: bytes) -> M:
 
 
 def to_json(message: Message) -> bytes:
-    """The message in protobuf's JSON mapping, on one line. Raises `SchemaMismatch` for what JSON can't say."""
+    """Serialize a message as one line of JSON. Raises `SchemaMismatch` if JSON cannot represent it."""
     try:
-        message.SerializeToString()  # JSON would leave out a required field without a word
+        message.SerializeToString()  # JSON would silently omit a missing required field
         return json_format.MessageToJson(message, indent=None).encode()
     except (json_format.Error, EncodeError, ValueError, TypeError) as error:
-        raise SchemaMismatch(f"{full_name(message)} can't be said in JSON: {clip(said(error), 300)}") from None
+        raise SchemaMismatch(f"{full_name(message)} cannot be represented in JSON: {clip(said(error), 300)}") from None
 
 
 def serialize(message: Message) -> bytes:
-    """The message's bytes. Raises `SchemaMismatch` for a missing required field, `DefinitionError` for no message."""
+    """Serialize a message. Raises `SchemaMismatch` for a missing required field, `DefinitionError` for a
+    non-message."""
     try:
         return message.SerializeToString()
     except EncodeError as error:

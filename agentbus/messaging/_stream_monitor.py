@@ -1,5 +1,8 @@
-"""Monitors the realm's streams of durable events: warns if one is nearly full, and reports events that its limits have
-dropped."""
+"""Monitors the realm's streams for durable events.
+
+The monitor warns when a stream is nearly full, reports events that were dropped before they were handled, and removes
+payloads and age limits that are not needed.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +21,19 @@ from ._durable_streams import DurableStreams, dead_spec, log_spec
 LOOK_S = 10.0
 """Seconds between two checks."""
 NEARLY_FULL, CALM = 0.8, 0.7
-"""Shares of a limit above which a warning is given, and below which the next one may be."""
+"""A warning is logged above the first fraction of a limit. It can repeat after usage has fallen below the second."""
 _DAY_S = 86400
 
 
 class _ConsumerProgress:
-    """A consumer of this node.
+    """The progress of one of this node's consumers, as of the last check.
 
     Attributes:
-        filters: its subjects.
-        lost: called with the number of its events that were dropped.
-        next: the number of an event that waited for it at the last check; 0 for none.
-        waiting: how many events waited then.
-        told: the last event whose loss was reported.
+        filters: The consumer's subjects.
+        lost: Called with the number of the consumer's events that were dropped.
+        next: The sequence number of an event that was waiting for the consumer; 0 if there was none.
+        waiting: The number of events that were waiting.
+        told: The sequence number up to which losses have been reported.
     """
 
     __slots__ = ("filters", "lost", "next", "told", "waiting")
@@ -42,13 +45,13 @@ class _ConsumerProgress:
 
 
 class StreamMonitor:
-    """One node's.
+    """Checks the realm's streams periodically on behalf of one node.
 
     Args:
-        transport: the wire.
-        streams: the realm's.
-        log: gets the warnings.
-        dead: whether this node may read the state of the stream of dead letters.
+        transport: The connection to the broker.
+        streams: The realm's streams.
+        log: Receives the warnings.
+        dead: Whether this node may read the state of the dead-letter stream.
     """
 
     def __init__(
@@ -65,18 +68,17 @@ class StreamMonitor:
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Checks the streams now, and every `LOOK_S` seconds."""
+        """Check the streams now, and then every `LOOK_S` seconds."""
         if self._task is None and isinstance(self._wire, Inspecting):
             self._task = asyncio.get_running_loop().create_task(self._run(self._wire), name="streams: watch")
 
     def end(self) -> None:
-        """Ends the checks."""
+        """Stop the checks."""
         if self._task is not None:
             self._task.cancel()
 
     def read_by(self, consumer: str, filters: Sequence[str], lost: Callable[[int], None]) -> None:
-        """A consumer of this node reads the log; `lost` is told how many of its events the limits have dropped before
-        they reached it, at most."""
+        """Register a consumer of the log. `lost` receives an upper bound for its events that were dropped unread."""
         self._readers[consumer] = _ConsumerProgress(filters, lost)
 
     async def _run(self, transport: Inspecting) -> None:
@@ -84,8 +86,8 @@ class StreamMonitor:
             for look in self._looks:
                 try:
                     await look(transport)
-                except AgentBusError as error:  # no link, or a realm whose permissions are older
-                    self._log.debug("a stream could not be looked at", error=str(error))
+                except AgentBusError as error:  # disconnected, or the realm has older permissions
+                    self._log.debug("a stream could not be checked", error=str(error))
             await asyncio.sleep(LOOK_S)
 
     async def _look_at_log(self, transport: Inspecting) -> None:
@@ -99,8 +101,10 @@ class StreamMonitor:
     async def _look_at(
         self, transport: Inspecting, state: StreamState, consumer: str, reader: _ConsumerProgress
     ) -> None:
-        """Finds events that the log has dropped before a consumer got them: an event that was known to wait; or all
-        missing events, if the log has only events for this consumer."""
+        """Report events that the log dropped before a consumer received them.
+
+        A loss is certain if the event was known to be waiting, or if the log holds only events for this consumer.
+        """
         log = self._streams.log
         reached, waiting = await transport.consumer_position(log, consumer)
         # The log has dropped all numbers below `first`. Those above `reached` never came to the consumer.
@@ -119,7 +123,8 @@ class StreamMonitor:
             reader.next = min((event.sequence for event in found if event is not None), default=0)
 
     async def _look_at_content(self, transport: Inspecting) -> None:
-        """Removes the content of events that the log has dropped. In a realm with identities, its age does that."""
+        """Remove the payloads of events that the log has dropped. In a realm with identities, the age limit does
+        that."""
         if not isinstance(transport, Restricted) or transport.makes_streams:
             await self._streams.drop_content()
 
@@ -155,7 +160,12 @@ def _heard(subject: str, filters: Sequence[str]) -> bool:
 
 
 class DeadLetterExpiry:
-    """Checks the age limit of one realm's dead letters."""
+    """Removes the age limit that an older node has put on the dead-letter stream.
+
+    A node of the first release gives that stream the age limit of the event log whenever it starts, which can also
+    happen in the middle of a rolling upgrade. Only the stream's actual settings reveal this. Any other age limit was
+    chosen by an administrator, so it stays, with one warning.
+    """
 
     def __init__(self, transport: Transport, realm: str, log: FilteringBoundLogger) -> None:
         self._transport = transport
@@ -190,5 +200,5 @@ def set_by_older_node(dead_age_s: float, log_age_s: float) -> bool:
 
 
 def removal_command(stream: str) -> str:
-    """The command of the NATS command line that removes a stream's age limit."""
+    """Return the NATS CLI command that removes a stream's age limit."""
     return f"nats stream edit {stream} --max-age 0"

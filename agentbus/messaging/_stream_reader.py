@@ -1,10 +1,10 @@
-"""Answers in parts, as their reader gets them: in order, counted, none missing.
+"""The caller's side of a streaming reply. It delivers the chunks in order, detects gaps, and controls the flow.
 
-A part costs 1, and 1 more for each 4 KiB. Its reader gives the writer credit, which is the total cost of the parts that
-may be sent. So a slow reader slows its writer down, and no mailbox is needed. The credit lasts for `WINDOW` parts. It
-grows for a reader that is so quick that it would often wait for the message with the next credit.
+Flow control uses credit. A chunk costs 1, plus 1 for every 4 KiB, and the reader grants the writer a total cost up to
+which it may send. So a slow reader slows down the writer, and no mailbox is needed. The window starts at `WINDOW`, and
+grows if the reader is so fast that it would often wait for the credit's round trip.
 
-Invariants: an answer ends with its last part's number, or with an error; nothing comes after its end.
+A reply ends with the number of its last chunk, or with an error. Nothing is delivered after the end.
 """
 
 from __future__ import annotations
@@ -23,32 +23,33 @@ from ._request_call import RequestCall, Responder, resume
 from ._serialization import FAILURE_TYPE, Credit, LastPart, as_error
 
 WINDOW = 64
-"""What the parts may cost that a writer is ahead of its reader at first, and of a slow one for ever."""
+"""The initial window, in units of cost. A slow reader stays at this value."""
 MOST = 4096
-"""The same of the quickest reader: 16 MiB at most."""
+"""The largest window, which is at most 16 MiB."""
 QUICK_S = 0.05
-"""If half of the credit lasts for less, it grows."""
+"""The window grows if half of it is read within this many seconds."""
 CONTACT_S = 5.0
-"""Seconds in which an agent has to give its first sign of life."""
+"""Seconds within which an agent must send its first heartbeat."""
 IN_PARTS = PATIENT._replace(window=WINDOW)
 IN_TIME = TIMED._replace(window=WINDOW)
-"""What the requester of an answer in parts understands; the second for a request with a deadline."""
+"""The options of a streaming request. `IN_TIME` is for a request with an explicit deadline."""
 
 
 def cost(payload: bytes) -> int:
-    """What a part costs."""
+    """Return the credit that a chunk uses."""
     return 1 + (len(payload) >> 12)
 
 
 class ResponderStream(Responder):
-    """The parts of one agent's answer.
+    """The state of one agent's streaming reply.
 
     Attributes:
-        got: the number of the last part that came.
-        taken: what the parts cost that were read.
-        until, window: the credit that was given, and what it was raised by.
-        next: when they have cost that, more is given.
-        granted_s: when credit was last given.
+        got: The number of the last chunk that arrived.
+        taken: The total cost of the chunks that were read.
+        until: The total cost up to which the writer may send.
+        window: How far `until` was ahead of `taken` when it was granted.
+        next: The value of `taken` at which more credit is granted.
+        granted_s: When credit was last granted.
     """
 
     __slots__ = ("got", "granted_s", "next", "taken", "until", "window")
@@ -62,16 +63,16 @@ class ResponderStream(Responder):
 
 
 Item = tuple[ResponderStream | None, str | None, "bytes | AgentBusError | None"]
-"""A part: its flow, type and bytes. Or, without a type, the end of a flow, with its error if it has failed."""
+"""A chunk's stream, type name and bytes. An item without a type name ends the stream, and holds its error, if any."""
 
 
 class ChunkQueue:
-    """What has come of one answer, or of several, and is not read yet.
+    """The unread chunks of one or more streaming replies.
 
     Attributes:
-        items: the parts and ends, in the order of their arrival.
-        open: how many calls may bring more.
-        waits_s: since when the reader waits; None: it does not.
+        items: The chunks and stream ends, in order of arrival.
+        open: The number of calls that may still add items.
+        waits_s: The loop time since which the reader has been waiting; None if it is not waiting.
     """
 
     __slots__ = ("_loop", "_wake", "items", "open", "waits_s")
@@ -84,39 +85,38 @@ class ChunkQueue:
         self.waits_s: float | None = None
 
     def put(self, item: Item) -> None:
-        """Something has come."""
+        """Add an item, and wake the reader."""
         self.items.append(item)
         self.wake()
 
     @property
     def sleeps(self) -> bool:
-        """Whether the reader waits."""
+        """Whether the reader is waiting."""
         return self.waits_s is not None
 
     def wake(self) -> None:
-        """Lets the reader look."""
         wake, self._wake, self.waits_s = self._wake, None, None
         if wake is not None and not wake.done():
             wake.set_result(None)
 
     def more(self) -> asyncio.Future[None]:
-        """Ends when there is something to look at."""
+        """Return a future that completes when the reader should check the queue again."""
         self._wake = self._loop.create_future()
         self.waits_s = self._loop.time()
         return self._wake
 
 
 class StreamingCall(RequestCall):
-    """A request whose answers may come in parts. A whole answer is one part.
+    """A request that accepts streaming replies. A whole reply counts as one chunk.
 
     Args:
-        port: sends it, and the credit.
-        reading: where the parts go.
-        what: the text for errors.
-        of: the agent whose answer counts; empty for any.
-        several: whether several agents answer.
-        timeout_s: the longest time for all parts; infinite for no limit.
-        idle_s: the longest time without a part, likewise.
+        port: Sends the request and the credit.
+        reading: Receives the chunks.
+        what: Describes the request in error messages.
+        of: The agent whose reply counts; empty for any agent.
+        several: Whether several agents may reply.
+        timeout_s: The time limit for the whole reply; infinite for no limit.
+        idle_s: The time limit between two chunks; infinite for no limit.
     """
 
     __slots__ = ("_contact_s", "_idle_s", "_several", "_stop_s", "bus", "reading")
@@ -152,7 +152,7 @@ class StreamingCall(RequestCall):
     def new_responder(self, source: str, epoch: int, where: str, now: float) -> Responder:
         return ResponderStream(source, epoch, where, now)
 
-    # -- what comes ------------------------------------------------------------------------------------------------
+    # -- incoming messages -----------------------------------------------------------------------------------------
 
     def part(self, kind: str, responder: Responder, payload: bytes, number: int) -> None:
         assert isinstance(responder, ResponderStream)
@@ -164,7 +164,7 @@ class StreamingCall(RequestCall):
                 self.reading.put((responder, kind, payload))
             else:
                 self.reading.items.append((responder, kind, payload))
-        elif number > responder.got:  # else the network has brought it twice
+        elif number > responder.got:  # a lower number is a duplicate
             self._missing(responder, number - 1)
         elif number:
             pass
@@ -172,7 +172,9 @@ class StreamingCall(RequestCall):
             try:
                 count = LastPart.FromString(payload).parts
             except DecodeError as error:
-                self._give_up(responder, SchemaMismatch(f"{self.what}: not the end of an answer: {error}"))
+                self._give_up(
+                    responder, SchemaMismatch(f"{self.what}: the end of the streaming reply cannot be parsed: {error}")
+                )
                 return
             if count == responder.got:
                 self._over(responder, None)
@@ -210,7 +212,7 @@ class StreamingCall(RequestCall):
 
     def _missing(self, flow: ResponderStream, count: int) -> None:
         missing = f"part {count} is" if count == flow.got + 1 else f"parts {flow.got + 1} to {count} are"
-        text = f"{self.what}: {missing} missing: a connection was lost meanwhile: ask again"
+        text = f"{self.what}: {missing} missing, because a connection was lost. Send the request again."
         self._interrupted(flow, DeadlineExceeded(text))
 
     def _interrupted(self, flow: ResponderStream, error: AgentBusError) -> None:
@@ -218,16 +220,16 @@ class StreamingCall(RequestCall):
             self._give_up(flow, error)
 
     def end_resumed(self, flow: ResponderStream, error: AgentBusError | None) -> None:
-        """An answer that was continued from its journal has ended."""
+        """End a reply that was continued from its journal."""
         self._over(flow, error)
 
     def _give_up(self, flow: ResponderStream, error: AgentBusError) -> None:
-        """One agent's answer can't be had whole: ends its work."""
+        """End one agent's incomplete reply with an error, and cancel its handler."""
         self.bus.lookout.leave(self, flow)
         self._over(flow, error)
 
     def _over(self, flow: ResponderStream, error: AgentBusError | None) -> None:
-        """One agent's answer has ended."""
+        """Mark one agent's reply as ended."""
         flow.over = True
         self.reading.put((flow, None, error))
         if not self._several:
@@ -236,7 +238,7 @@ class StreamingCall(RequestCall):
             self._end_if_all_over()
 
     def _close(self) -> None:
-        """No more will come. Whoever still works at an answer may stop, now or at its first sign of life."""
+        """End the call. Handlers that still run are cancelled, either now or at their first heartbeat."""
         if not self.future.done():
             if self._several or not self.responders or not all(each.over for each in self.responders.values()):
                 self.bus.lookout.leave(self)
@@ -246,14 +248,14 @@ class StreamingCall(RequestCall):
             self.reading.wake()
             self.end()
 
-    # -- what does not come ----------------------------------------------------------------------------------------
+    # -- failures and timeouts -------------------------------------------------------------------------------------
 
     def lost(self, responder: Responder, why: str) -> None:
         assert isinstance(responder, ResponderStream)
         self._interrupted(responder, DeadlineExceeded(f"{self.what}: {why}"))
 
     def lost_part(self, flow: ResponderStream, error: AgentBusError) -> None:
-        """A part has come that can't be had whole: its answer ends there."""
+        """End a reply at a large chunk that could not be fetched."""
         self.reading.items = deque(item for item in self.reading.items if item[0] is not flow)
         self._give_up(flow, error)
 
@@ -277,7 +279,7 @@ class StreamingCall(RequestCall):
             if self._several:
                 self._close()
             else:
-                self._late(f"no sign of life within {CONTACT_S:g} s: an agent of an earlier release needs timeout_s=")
+                self._late(f"no heartbeat within {CONTACT_S:g} s. For an agent of an older release, set timeout_s=")
         elif idle_s <= now and not reading.items:
             self._late(f"no part for {self._idle_s:g} s (idle_s)")
         else:
@@ -297,7 +299,7 @@ class StreamingCall(RequestCall):
     # -- credit ----------------------------------------------------------------------------------------------------
 
     def took(self, flow: ResponderStream) -> None:
-        """Half of the credit was read: gives more."""
+        """Grant more credit after half of the window has been read."""
         if flow.over:
             return
         now = self.future.get_loop().time()
@@ -312,5 +314,5 @@ class StreamingCall(RequestCall):
 
     def _grant(self, flow: ResponderStream) -> None:
         if flow.where and self.port is not None:
-            with suppress(AgentBusError):  # there is no link: the next sign of life brings it again
+            with suppress(AgentBusError):  # disconnected; the credit is sent again at the next heartbeat
                 self.port.put(flow.where, Credit(agent=flow.source, request=self.sequence, until=flow.until), 0, "")
