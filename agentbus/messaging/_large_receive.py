@@ -63,14 +63,24 @@ class LargeMessageReceiver:
         waiting: The messages that wait behind a large message, by listener, sender and subject.
     """
 
-    def __init__(self, carrier: PayloadStore, port: Any) -> None:
+    def __init__(
+        self,
+        carrier: PayloadStore,
+        *,
+        node: str,
+        inbox: str,
+        calls: CallRegistry,
+        refuse: Callable[[str, AgentBusError], None],
+        lost: Callable[[str, int, AgentBusError], None],
+        reply_error: Callable[[str, str, int, AgentBusError, int], None],
+    ) -> None:
         self._carrier = carrier
-        self._node = port.source
-        self._inbox = port.bus.inbox
-        self._calls: CallRegistry = port.bus.calls
-        self._refuse = port.bus.refuse
-        self._lost = port.bus.lost
-        self._reply_error = port._reply_error_as
+        self._node = node
+        self._inbox = inbox
+        self._calls = calls
+        self._refuse = refuse
+        self._lost = lost
+        self._reply_error = reply_error
         self._loop = asyncio.get_running_loop()
         self.waiting: dict[Hashable, deque[_QueuedMessage]] = {}
         self._count = self._weight = 0

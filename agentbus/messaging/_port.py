@@ -90,7 +90,15 @@ class Port(EventPort, DurableEventPort, RequestPort, ReplyPort):
         """Let the node send and receive messages above the broker's limit. Call this on the node's own port."""
         bus = self.bus
         bus.departures = LargeMessageSender(store, bus.loop)
-        bus.arrivals = LargeMessageReceiver(store, self)
+        bus.arrivals = LargeMessageReceiver(
+            store,
+            node=self.source,
+            inbox=bus.inbox,
+            calls=bus.calls,
+            refuse=bus.refuse,
+            lost=bus.lost,
+            reply_error=self._reply_error_as,
+        )
 
     def _reply_error_as(self, source: str, inbox: str, sequence: int, error: AgentBusError, hops: int) -> None:
         port = self if source == self.source else self.named(source)

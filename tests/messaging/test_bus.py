@@ -311,7 +311,7 @@ async def test_without_a_link_nothing_is_buffered() -> None:
             lambda: a.port.put(ASK, Reading(), 0, ""),
             lambda: a.port.put_alone(ASK, Reading(), 0, ""),
         ):
-            with pytest.raises(NotConnected, match="no link to memory://"):
+            with pytest.raises(NotConnected, match="not connected to memory://"):
                 post()
         with pytest.raises(NotConnected):
             await a.ask()
@@ -342,7 +342,7 @@ async def test_a_message_that_the_broker_would_not_take_is_refused_at_once() -> 
     broker = MemoryBroker(max_payload=1000)
     async with side(broker, "a") as a:
         big = BytesValue(value=bytes(1000))
-        with pytest.raises(PayloadTooLarge, match="send it in parts"):
+        with pytest.raises(PayloadTooLarge, match="Send it in parts"):
             a.port.post(big, "", 0, "")
         with pytest.raises(PayloadTooLarge):
             await a.port.request(a.port.route(ASK, big, TargetReply, 0, alone=False), big, 1.0, "")
@@ -410,7 +410,7 @@ async def test_bytes_that_are_no_frame_are_counted_and_told() -> None:
         assert heard == []
         assert b.bus.counters.malformed == len(bad)
         texts = " ".join(str(error) for _, error in b.malformed)
-        for part in ("version none", "version 09", "can't be parsed", "no identity to verify", "columns do not fit"):
+        for part in ("version none", "version 09", "can't be parsed", "no identity to verify", "columns differ in length"):
             assert part in texts
 
 
@@ -434,7 +434,7 @@ async def test_a_frame_of_another_type_than_its_subject_says_is_malformed() -> N
         await a.transport.flush()
         await until(lambda: b.malformed)
         assert heard == []
-        assert "a examples.climate.v1.Alarm on a subject of examples.climate.v1.Reading" in str(b.malformed[0][1])
+        assert "a examples.climate.v1.Alarm arrived on a subject for examples.climate.v1.Reading" in str(b.malformed[0][1])
 
 
 @pytest.mark.parametrize(

@@ -112,7 +112,7 @@ def test_a_damaged_frame_is_a_frame_or_a_mismatch(frame: Frame, cut: int, noise:
 @pytest.mark.parametrize("column", ["deadlines_ms", "traces", "answers", "sources"])
 def test_columns_that_do_not_fit_are_a_mismatch(column: str) -> None:
     values = ["x"] if column in ("traces", "sources") else [1]
-    with pytest.raises(SchemaMismatch, match="columns do not fit: 2 payloads"):
+    with pytest.raises(SchemaMismatch, match="columns differ in length: 2 payloads"):
         decode_frame(WireFrame(payloads=[b"", b""], **{column: values}).SerializeToString())
 
 

@@ -30,7 +30,7 @@ async def test_without_a_link_publishing_and_asking_fail_at_once() -> None:
     async with Node(transport=MemoryTransport(broker)) as node:
         broker.stop_broker()
         for words in (node.publish(Reading()), node.send(Reading(), to="x"), node.publish(Reading(), spread=True)):
-            with pytest.raises(NotConnected, match="no link to memory://"):
+            with pytest.raises(NotConnected, match="not connected to memory://"):
                 await words
         with pytest.raises(NotConnected):
             await node.request(TargetRequest(), TargetReply)

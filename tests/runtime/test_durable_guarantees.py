@@ -237,7 +237,7 @@ async def test_a_letter_of_the_first_release_is_given_back_to_the_name_that_is_s
         dead = "default.dead.google-protobuf-StringValue"
         await node.transport.store(dead, body, message_id="old", headers=headers)
         (letter,) = await node.dead_letters.ls()
-        with pytest.raises(ConfigurationError, match=r"name it with .* --durable NAME"):
+        with pytest.raises(ConfigurationError, match=r"Name it with .* --durable NAME"):
             await node.dead_letters.retry(letter.number)
         await node.dead_letters.retry(letter.number, durable="jobs")
         await until(lambda: done == ["old"])

@@ -177,8 +177,8 @@ class HTTPProbe(Shop):
         ("Shop", "did you mean 'shop'?"),
         ("HTTPProbe", "did you mean 'http-probe'?"),
         ("http_probe", "did you mean 'http-probe'?"),
-        ("Cafe", "is the agent running, in this realm?"),
-        ("cafe", "is the agent running, in this realm?"),
+        ("Cafe", "is the agent running in this realm?"),
+        ("cafe", "is the agent running in this realm?"),
     ],
 )
 async def test_an_agent_asked_by_its_class_is_found_among_the_nodes_own(to: str, text: str, url: str) -> None:

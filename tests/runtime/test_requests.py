@@ -171,7 +171,7 @@ async def test_a_reply_that_is_too_large_is_told_to_who_asked(tmp_path: Path) ->
 
     broker = MemoryBroker(max_payload=5000)
     async with Node(transport=MemoryTransport(broker), agents=[Verbose()], content=tmp_path / "store") as node:
-        with pytest.raises(PayloadTooLarge, match=rf"BytesValue of {MOST + 5} bytes: a message may have {MOST}"):
+        with pytest.raises(PayloadTooLarge, match=rf"BytesValue of {MOST + 5} bytes exceeds the limit of {MOST}"):
             await node.request(TargetRequest(), BytesValue, to="verbose", timeout_s=60.0)
 
 

@@ -251,7 +251,7 @@ class Faulty(Agent):
         ("raises", HandlerFailed, "no ink"),
         ("refuses", Refused, "enough"),
         ("type", HandlerFailed, r"fail yielded a Int64Value.*write `yield StringValue\(\.\.\.\)`"),
-        ("large", PayloadTooLarge, "a message may have"),
+        ("large", PayloadTooLarge, "exceeds the limit of"),
     ],
 )
 async def test_an_error_halfway_comes_after_the_parts(url: str, how: str, kind: type[Exception], text: str) -> None:

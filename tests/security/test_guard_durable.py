@@ -100,7 +100,7 @@ async def test_an_event_whose_id_another_has_taken_is_not_called_stored(url: str
         taken = await bare.transport.store(
             "city.log.examples-climate-v1-Alarm", b"mine", message_id=f"a:{a.epoch}:{number}"
         )
-        with pytest.raises(StorageFailed, match="another message is stored under this one's id"):
+        with pytest.raises(StorageFailed, match="another message is stored under this event's id"):
             await a.publish(Alarm(room="2"), durable=True)
         last = await a.publish(Alarm(room="2"), durable=True)
         assert last is not None
