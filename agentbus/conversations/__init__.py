@@ -1,14 +1,16 @@
-"""Agents that talk: a language model answers, calls tools, and remembers what was said.
+"""Language-model agents with streaming replies, tool calls, sessions and budgets.
 
-* `Model`: any OpenAI-compatible server, or a function; `talk` streams a turn, and `ask` returns its whole answer
-* `Budget`: what its calls may cost; `declare` lets one pay for messages; `BudgetWarning` comes at 80 %
-* `tool`: marks a method that models may call; `two_of`: an approval that it needs of two people
-* `session`, `Session`: what was said, kept in the realm's storage; usually by ``ctx.session(name)``
-* `wanted`: the tools of other agents; usually by ``ctx.tools(text)``
-* `Ask`, `Attachment`, `Part`: a question to an agent that talks, its images, and the parts of its answer
-* `AnswerInvalid`: the error of `ask` when the model does not write the type that was asked for
+* `Model` calls an OpenAI-compatible server or a function. `talk` streams the answer, and `ask` returns it whole.
+* `Budget` limits what model calls may cost. `declare` lets a budget pay for messages, and `BudgetWarning` is published
+  when 80 % is spent.
+* `tool` marks a method that models may call. `two_of` requires the approval of two people.
+* `session` opens a `Session`, the conversation history in the realm's storage. Agents usually call
+  ``ctx.session(name)``.
+* `wanted` selects the tools of other agents. Agents usually call ``ctx.tools(text)``.
+* `Ask`, `Attachment` and `Part` are the messages for a question, its images, and the chunks of its answer.
+* `AnswerInvalid` is raised by `ask` when the model does not produce the requested type.
 
-Needs the extra ``models``: ``pip install 'agentbus-network[models]'``.
+This package needs the ``models`` extra: ``pip install 'agentbus-network[models]'``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What an agent does in a turn without a message: it asks its model, and calls tools.
+"""Records the model calls and tool calls of a turn, which send no message of their own.
 
-The node keeps it as if it were a message that the handled one has caused, so that ``agentbus why`` shows it in the
-tree, and as a decision, which the audit log records whole. Nothing is sent.
+The node records each activity as if the handled message had caused another message, so that ``agentbus why`` shows it
+in the tree. The node also records a decision, which the audit log stores in full. Nothing is sent.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from ..messaging._serialization import Cause, Frame, clip
 from ._chat_values import Heard, Offer, Provider, Said, Usage
 
 LONGEST = 100
-"""Characters of an act in the tree. Its decision has more: ``agentbus why`` with the act's own id shows it."""
+"""Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
 
 
 @contextmanager
 def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]]:
-    """Notes what is done in the block when it ends.
+    """Record the activity in the block when the block ends.
 
     Args:
-        ctx: of the message that is handled.
-        what: is done.
-        facts: about it. The block may add some; an exception is added by its type.
+        ctx: The context of the message being handled.
+        what: A description of the activity.
+        facts: Details to record. The block may add more. If it raises, the exception type is added.
     """
     bus, (hops, cause) = ctx._port().bus, ctx._cause()  # pyright: ignore[reportPrivateUsage]
     number, at_us = bus.take_numbers(1), bus.clock_us()
@@ -47,12 +47,7 @@ def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """A model whose answers are acts.
-
-    Attributes:
-        model: answers.
-        ctx: of the turn.
-    """
+    """A `Provider` that records each call of `model` as an activity of the turn."""
 
     model: Provider
     ctx: Context

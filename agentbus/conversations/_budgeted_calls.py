@@ -1,4 +1,4 @@
-"""Model calls that budgets pay for: room is made before a call, and what it did not take is given back."""
+"""Charges model calls to budgets. The maximum cost is reserved before a call, and the unused part is released."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from .budgets import Budget, Price, reserve
 from .models._dialect import LONGEST
 
 TOKEN_BYTES = 3
-"""Bytes of a token in the estimate for a stopped answer. English has about four, so the estimate is rather high."""
+"""Bytes per token in the estimate for a stopped answer. English has about four, so the estimate is on the high side."""
 
 
 @dataclass(frozen=True, slots=True)
 class Paying:
-    """A model in one turn.
+    """A `Provider` that charges the model calls of one turn to their budgets.
 
     Attributes:
-        model: answers.
-        ctx: of the turn.
-        session: the session's name.
-        budget: the model's own.
-        price: cents for a million tokens of the question, and of the answer.
-        longest: tokens of the longest answer; 0: the model sets no limit.
-        turn: names the turn; by default the message that is handled.
+        model: The provider that answers.
+        ctx: The context of the turn.
+        session: The name of the session.
+        budget: The model's own budget.
+        price: Cents per million input tokens and per million output tokens.
+        longest: The maximum tokens of an answer, or 0 for no limit.
+        turn: The id of the turn. The default is the id of the message being handled.
     """
 
     model: Provider
@@ -41,7 +41,7 @@ class Paying:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
     ) -> AsyncGenerator[Heard | None, None]:
-        """See `Provider`. Raises `BudgetExceeded`, before the model is asked."""
+        """See `Provider`. `BudgetExceeded` is raised before the model is called."""
         longest = min(filter(None, (longest, self.longest)), default=0)
         most = Usage(request_size(said, offers), longest or LONGEST)
         paid = reserve(self.ctx, self.budget, most=most, price=self.price, session=self.session, turn=self.turn)
@@ -67,7 +67,7 @@ class Paying:
 
 
 class _Meter:
-    """Counts what a model streams, for the case that its server reports no usage."""
+    """Counts what a model streams, in case its server reports no usage."""
 
     def __init__(self, most: Usage, scale: Scale) -> None:
         self.usage: Usage | None = None
@@ -93,19 +93,18 @@ class _Meter:
         return self._text + max(self._unseen, self._calls)  # a server's progress includes its calls
 
     def bound(self) -> Usage:
-        """A token for each byte."""
+        """Return an upper bound of the usage, with one token per byte."""
         return Usage(self._most.asked, self._streamed + AROUND)
 
     def estimate(self) -> Usage:
-        """About what was used so far."""
+        """Estimate the usage so far."""
         size = self._most.asked
         asked = max(size // TOKEN_BYTES, self._scale.tokens_of(size))
         return Usage(asked, max(self.chunks, self._streamed // TOKEN_BYTES) + AROUND)
 
 
 class OwnMoney(Context):
-    """A turn that pays only with the model's own budget: whoever hosts the model charges the one that pays for the
-    message."""
+    """A context that charges only the model's own budget. The model's host charges the budget of the message."""
 
     __slots__ = ("_turn",)
 

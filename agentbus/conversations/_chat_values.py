@@ -1,4 +1,7 @@
-"""What is said in a conversation with a model. Frozen values, and the Protocol of whatever answers."""
+"""Immutable values of a conversation, the `Provider` protocol, and the measurement of requests. Pure.
+
+Requests are measured in bytes. The server's token counts are used to convert bytes to tokens.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,11 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, TypeAlias
 
 AROUND = 16
-"""Bytes, or tokens at most, that a server adds around each message and tool."""
+"""The bytes that a server adds around each message and tool. This is also an upper bound in tokens."""
 IMAGE = 4096
 """The bytes of text that an image counts as, and the tokens that a budget reserves for it."""
 SHORTEST_RESULT = 80
-"""Bytes that a tool's result keeps in any case: enough for the note that it was cut."""
+"""Minimum bytes that remain of a tool result, which is enough for the note that it was truncated."""
 
 
 Role: TypeAlias = Literal["system", "user", "assistant", "tool"]
@@ -19,12 +22,12 @@ Role: TypeAlias = Literal["system", "user", "assistant", "tool"]
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A model wants a tool to be called.
+    """A tool call that a model requests.
 
     Attributes:
-        id: tells the calls of an answer apart.
-        name: the tool's.
-        arguments: an object in JSON, as the model wrote it: it may be wrong.
+        id: Distinguishes the calls of one answer.
+        name: The name of the tool.
+        arguments: A JSON object as the model wrote it. It may be invalid.
     """
 
     id: str
@@ -34,12 +37,12 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """An attachment of a user's message.
+    """An image attached to a user message.
 
     Attributes:
-        media_type: ``image/png``, for example.
-        cid: the address of the session's own copy.
-        data: the image itself, while it is on its way to a model. Sessions do not store this field.
+        media_type: For example ``image/png``.
+        cid: The address of the session's own copy.
+        data: The image bytes while they are being sent to a model. Sessions do not store this field.
     """
 
     media_type: str
@@ -52,14 +55,14 @@ class Said:
     """One message of a conversation.
 
     Attributes:
-        role: the speaker. What a tool returned stays in the role ``"tool"``, whatever it says.
-        text: the words.
-        calls: the tools that an assistant wants to be called.
-        call_id: for a tool: the call that it answers.
-        images: the attachments of a user's message.
-        extra: the fields of an assistant's answer that agentbus does not know, such as signatures, in JSON.
-        counted: for an assistant, the size of the request that it answers: bytes, and tokens as the server counted.
-        withheld: whether a server has refused this message. It stays in the session, but is not sent again.
+        role: The author. A tool result always has the role ``"tool"``, whatever it contains.
+        text: The text of the message.
+        calls: The tool calls that an assistant message requests.
+        call_id: The call that a tool result answers.
+        images: The attachments of a user message.
+        extra: The fields of an assistant message that agentbus does not know, such as signatures, as JSON.
+        counted: The size of the request that an assistant message answers, in bytes and in the server's tokens.
+        withheld: Whether a server refused this message. It stays in the session, but is not sent again.
     """
 
     role: Role
@@ -74,7 +77,7 @@ class Said:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What an answer cost, in tokens: those of the question and those of the answer."""
+    """The token usage of a model call: input tokens (`asked`) and output tokens (`answered`)."""
 
     asked: int
     answered: int
@@ -82,12 +85,12 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A tool as a model sees it.
+    """The definition of a tool that is sent to a model.
 
     Attributes:
-        name: letters, digits, ``-`` and ``_``; up to 64.
-        description: what it does, and when to use it.
-        schema: of its arguments, in JSON Schema.
+        name: Up to 64 letters, digits, ``-`` and ``_``.
+        description: What the tool does, and when to use it.
+        schema: The JSON Schema of the arguments.
     """
 
     name: str
@@ -111,12 +114,12 @@ class Progress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """What a caller chooses for one request.
+    """The caller's options for one request.
 
     Attributes:
-        settings: more fields of the request.
-        schema: the JSON Schema of the answer; None for free text.
-        timeout_s: the longest wait for the next chunk; 0 for the model's own limit.
+        settings: Additional fields of the request.
+        schema: The JSON Schema of the answer, or None for free text.
+        timeout_s: The longest wait for the next chunk, or 0 for the model's own limit.
     """
 
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any])
@@ -125,38 +128,37 @@ class Options:
 
 
 DEFAULTS = Options()
-"""The options of a caller that chooses nothing."""
 
 Heard: TypeAlias = str | Call | Usage | Extra | Progress
 """A piece of a model's answer."""
 
 
 class Provider(Protocol):
-    """Answers for a model."""
+    """A source of model answers, such as a server, a function or a wrapper around another provider."""
 
     def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
     ) -> AsyncGenerator[Heard | None, None]:
-        """The answer to what was said so far, piece by piece. None: it begins anew, because a process has died.
+        """Stream the answer to a history. A None means that the answer restarts, because a process has died.
 
         Args:
-            said: what was said so far, the oldest first.
-            offers: the tools that the model may call.
-            longest: tokens of the answer, where that is less than the model's own limit.
+            said: The history, oldest message first.
+            offers: The tools that the model may call.
+            longest: The maximum tokens of the answer, if this is below the model's own limit.
 
         Raises:
-            AgentBusError: the model can't be reached, or its answer is broken.
+            AgentBusError: The model cannot be reached, or its answer is broken.
         """
         ...
 
 
 def bytes_of(text: str) -> int:
-    """Bytes of the text in UTF-8."""
+    """Return the size of the text in UTF-8."""
     return len(text) if text.isascii() else len(text.encode("utf-8", "replace"))
 
 
 def size_of(said: Said) -> int:
-    """Bytes that a message adds to a request."""
+    """Return the bytes that a message adds to a request."""
     if said.withheld:
         return AROUND
     size = bytes_of(said.text) + AROUND
@@ -167,21 +169,21 @@ def size_of(said: Said) -> int:
 
 
 def request_size(said: Sequence[Said], offers: Sequence[Offer] = ()) -> int:
-    """Bytes of a request. No token is shorter than a byte, so this is also a limit of its tokens."""
+    """Return the bytes of a request. No token is shorter than a byte, so this is also an upper bound in tokens."""
     tools = sum(bytes_of(f"{offer.name}{offer.description}{offer.schema}") + AROUND for offer in offers)
     return sum(map(size_of, said)) + tools
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """Estimates tokens from one request that the server has counted: its `size` in bytes, and its `tokens`."""
+    """Converts between bytes and tokens, based on the `size` and `tokens` of one request that the server counted."""
 
     size: int = 0
     tokens: int = 0
 
     @classmethod
     def of(cls, said: Sequence[Said]) -> Scale:
-        """The scale by the latest count in a history. Without one, a token has four bytes."""
+        """Return the scale of the latest count in a history. Without a count, a token has four bytes."""
         return next((cls(*each.counted) for each in reversed(said) if all(each.counted)), cls())
 
     @property
@@ -190,21 +192,21 @@ class Scale:
         return (self.tokens + 250) / (self.size + 1000)
 
     def tokens_of(self, size: int) -> int:
-        """The tokens of a request of so many bytes. They are never more than its bytes, whatever was counted."""
+        """Estimate the tokens of a request of `size` bytes. The result never exceeds `size`."""
         return min(size, round(self.tokens + (size - self.size) * self._per_byte))
 
     def size_of(self, tokens: int) -> int:
-        """The bytes of a request of so many tokens."""
+        """Estimate the bytes of a request with this many tokens."""
         return max(tokens, round(self.size + (tokens - self.tokens) / self._per_byte))
 
 
 def head(text: str, size: int) -> str:
-    """The start of a text: whole characters of at most `size` bytes."""
+    """Return the whole characters in the first `size` bytes of the text."""
     return text.encode("utf-8", "replace")[: max(size, 0)].decode("utf-8", "ignore")
 
 
 def cut(text: str, size: int) -> str:
-    """The text in at most `size` bytes, with a note at its end if something was left out."""
+    """Truncate the text to `size` bytes, and end it with a note if something was removed."""
     if bytes_of(text) <= size:
         return text
     note = f"\n[cut here for lack of room: it had {len(text)} characters]"
@@ -212,7 +214,7 @@ def cut(text: str, size: int) -> str:
 
 
 def shared(texts: Sequence[str], room: int) -> list[str]:
-    """The texts in `room` bytes together. Short ones stay whole, and the long ones share the rest equally."""
+    """Fit the texts into `room` bytes. Short texts stay whole, and the long ones share the rest equally."""
     sizes = sorted(map(bytes_of, texts))
     for number, size in enumerate(sizes):
         share = room // (len(sizes) - number)

@@ -1,4 +1,4 @@
-"""The messages of conversations: a question, and the parts of its answer."""
+"""The protobuf messages for a question and for the chunks of its answer."""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
-"""Fits the history of a turn into the model's context, and asks again after a refusal that the history has caused.
+"""Fits the history of a turn into the model's context window, and retries after a refusal that the history caused.
 
 All changes are made to a draft. The draft replaces the stored history only when the model answers, so a question that
 cannot be answered changes nothing. Sizes are in bytes, and the server's own counts convert them to tokens.
+
+The model summarizes the messages that are dropped. If these messages exceed the context by themselves, they are sent in
+portions, each preceded by the summary of the earlier portions.
 """
 
 from __future__ import annotations
@@ -41,9 +44,9 @@ SUMMARIZE = (
     " decided, and what is open."
 )
 LONGEST = 16 << 10
-"""Bytes of a summary, at most."""
+"""Maximum bytes of a summary."""
 SMALLEST = 256
-"""Bytes of a request below which it is not made smaller after an overflow."""
+"""A request below this many bytes is not shortened further after an overflow."""
 
 
 UNLIMITED = 1 << 60
@@ -53,12 +56,12 @@ CERTAINLY = 1.5
 
 @dataclass(slots=True)
 class Window:
-    """The context of one model, as a node knows it.
+    """What a node knows about the size of one model's context window.
 
     Attributes:
-        stated: tokens, by ``Model(context=...)``; 0 if it was not given.
-        longest: tokens of the longest answer; 0 for no limit.
-        learned: tokens, by the server's last overflow error; 0 if there was none.
+        stated: The tokens given by ``Model(context=...)``, or 0.
+        longest: The maximum tokens of an answer, or 0 for no limit.
+        learned: The tokens named in the server's last overflow error, or 0.
     """
 
     stated: int = 0
@@ -67,11 +70,11 @@ class Window:
 
     @property
     def tokens(self) -> int:
-        """The context, or 0 if it is unknown."""
+        """The size of the context window, or 0 if it is unknown."""
         return min(filter(None, (self.stated, self.learned)), default=0)
 
     def room(self, scale: Scale) -> int:
-        """Bytes that a request may have. Up to a quarter of the context is left for the answer."""
+        """Return the maximum bytes of a request. Up to a quarter of the context is left for the answer."""
         if not self.tokens:
             return UNLIMITED
         return scale.size_of(self.tokens - min(self.tokens // 4, self.longest or self.tokens))
@@ -114,7 +117,7 @@ class Fitting:
                             begun = True
                             self._memory.propose(self._draft)
                         if isinstance(piece, Usage) and piece.asked > self._window.learned:
-                            self._window.learned = 0  # the server has a larger context by now
+                            self._window.learned = 0  # the server's context has grown
                         if not isinstance(piece, Progress):
                             yield piece
                 return
@@ -124,7 +127,7 @@ class Fitting:
                     raise
 
     def _check(self, size: int, overflow: ModelRefused | None) -> None:
-        """Raises if there is no point in sending a request of this size."""
+        """Raise if a request of this size cannot succeed."""
         tokens, stated = self._scale.tokens_of(size), self._window.stated
         stuck = overflow is not None and size >= self.size
         self.size = size
@@ -143,7 +146,7 @@ class Fitting:
             )
 
     def _learns(self, error: ModelRefused) -> bool:
-        """Makes the next request smaller if the error is an overflow, and returns whether it is."""
+        """Return whether the error is an overflow, and if so, make the next request smaller."""
         overflow = overflow_of(str(error))
         if overflow is None:
             return False
@@ -168,7 +171,7 @@ class Fitting:
         return await self._session.attachments.loaded(request)
 
     async def _fitted(self, fixed: int) -> Sequence[Said]:
-        """Shortens the draft, and returns what is sent of it. `fixed`: bytes of the instructions and the tools."""
+        """Shorten the draft, and return the messages to send. `fixed` is the size of the instructions and tools."""
         room = self._room - fixed
         if request_size(self._draft) <= room:
             return self._draft
@@ -191,8 +194,11 @@ def _last_question(said: Sequence[Said]) -> int:
 
 
 def _dispensable(said: Sequence[Said], room: int) -> frozenset[int]:
-    """The positions of the messages to leave out. Half of the room becomes free, so that this happens seldom. The
-    previous turn stays if it fits beside a summary, because the question often refers to it."""
+    """Return the positions of the messages to drop.
+
+    Half of the room is freed, so that this is rarely necessary. The previous turn stays if it fits beside a summary,
+    because the question often refers to it.
+    """
     sizes = list(map(size_of, said))
     previous = _last_question(said[: _last_question(said)])
     older = frozenset(position for position in oldest(said, sizes, room // 2) if position < previous)
@@ -200,8 +206,10 @@ def _dispensable(said: Sequence[Said], room: int) -> frozenset[int]:
 
 
 def _with_shorter_answer(said: Sequence[Said], room: int) -> list[Said]:
-    """The history with only the end of the previous answer, if that answer fills the context. Such an answer was
-    probably cut off, and the model needs its end in order to go on."""
+    """Keep only the end of the previous answer if that answer fills the context.
+
+    Such an answer was probably cut off, and the model needs its end in order to continue.
+    """
     found, position = list(said), _last_question(said) - 1
     if position >= 0 and said[position].role == "assistant" and bytes_of(said[position].text) > room * 2 // 3 > 0:
         end = said[position].text.encode()[-(room // 2) :].decode("utf-8", "ignore")
@@ -210,8 +218,10 @@ def _with_shorter_answer(said: Sequence[Said], room: int) -> list[Said]:
 
 
 def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
-    """The history in which the tool results of each round share a third of the room. If the history ends with results,
-    these also get the room that is left."""
+    """Truncate tool results so that the results of each round share a third of the room.
+
+    If the history ends with results, these also get the room that is left.
+    """
     if request_size(said) <= room:
         return list(said)
     found: list[Said] = []
@@ -227,7 +237,7 @@ def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
 
 
 async def summary(model: Provider, said: Sequence[Said], window: Window) -> str:
-    """A summary of the messages. Raises `ModelFailed`."""
+    """Ask the model for a summary of the messages. Raises `ModelFailed`."""
     left = [without_images(each) for each in said]
     room, text = window.room(Scale.of(said)), ""
     while left:
@@ -246,7 +256,7 @@ async def summary(model: Provider, said: Sequence[Said], window: Window) -> str:
 
 
 def _portion(said: Sequence[Said], room: int) -> list[Said]:
-    """The first turns that fit. If the first turn does not, its messages are cut."""
+    """Return the first turns that fit. If even the first turn does not fit, truncate its messages."""
     end = size = 0
     for position, each in enumerate([*said, Said("user", "")]):
         if each.role == "user" and position:
@@ -265,7 +275,7 @@ def _shorter(said: Said, size: int) -> Said:
 
 
 async def _text(model: Provider, request: Sequence[Said], longest: int) -> str:
-    """The model's answer, or its first `longest` bytes."""
+    """Return the model's answer, up to `longest` bytes."""
     text = ""
     with suppress(AnswerCutOff):
         async with aclosing(model.chat(request, ())) as pieces:

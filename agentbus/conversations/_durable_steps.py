@@ -1,4 +1,7 @@
-"""The steps of a turn as the journal of a durable one keeps them: what was done and paid for is not done again."""
+"""Runs the model calls, tool calls and session writes of a turn as steps.
+
+A durable turn records each step in its journal, so that completed work is not repeated or paid for twice.
+"""
 
 from __future__ import annotations
 
@@ -39,17 +42,17 @@ async def answered(
     room: int = _UNLIMITED,
     too_long: AgentBusError | None = None,
 ) -> AsyncGenerator[Heard | None, None]:
-    """A model's answer, piece by piece. None: its process has died in the middle, and the answer begins anew.
+    """Stream a model's answer as one step. A None means that a process died and the answer restarts.
 
     Args:
-        ctx: of the turn.
-        model: answers.
-        said: what was said so far.
-        offers: the tools that the model may call.
-        longest: tokens of the answer; 0: the model's own limit.
-        kept: whether another node keeps the answer for the process that continues the turn.
-        room: bytes at which the answer is cut off.
-        too_long: is raised then.
+        ctx: The context of the turn.
+        model: The provider that answers.
+        said: The history.
+        offers: The tools that the model may call.
+        longest: The maximum tokens of the answer, or 0 for the model's own limit.
+        kept: Whether another node stores the answer for the process that continues the turn.
+        room: The size in bytes at which the answer is cut off.
+        too_long: The error to raise when the answer is cut off.
     """
     failure: AgentBusError | None = None
     allowance = _Allowance(room, await step_room(ctx), too_long)
@@ -79,19 +82,19 @@ async def answered(
 
 
 async def called(ctx: Context, box: Toolbox, call: Call) -> str:
-    """The result of a tool call."""
+    """Run a tool call as one step, and return its result."""
     return await ctx.step(f"call {call.name}", box.call, call, ctx)
 
 
 async def step_room(ctx: Context) -> int:
-    """Bytes of JSON that the result of one step may have."""
+    """Return the maximum size of one step's result, in bytes of JSON."""
     if not isinstance(ctx, TurnContext):
         return _UNLIMITED
     return (await _shelf(ctx).bucket()).max_value - (32 << 10)  # the rest is for the usage and an error
 
 
 async def goes_on(ctx: Context) -> bool:
-    """Whether another process will continue this turn, which is being interrupted here."""
+    """Return whether another process will continue this turn, which is being interrupted here."""
     if not isinstance(ctx, TurnContext):
         return False
     journal = await _shelf(ctx).journal(ctx.me, ctx.message_id)
@@ -103,7 +106,7 @@ def _shelf(ctx: Context) -> Shelf:
 
 
 class _Allowance:
-    """Cuts an answer off where its session, or the step of a journal, could not hold more of it."""
+    """Cuts an answer off when the session or the journal step cannot hold more of it."""
 
     def __init__(self, room: int, journal: int, too_long: AgentBusError | None) -> None:
         self._room = self._left = room
@@ -111,7 +114,7 @@ class _Allowance:
         self._too_long = too_long
 
     async def applied(self, answer: AsyncGenerator[Heard | None, None]) -> AsyncGenerator[Heard | None, None]:
-        """The pieces that fit. The unknown fields come last, because they get only the room that is left."""
+        """Yield the pieces that fit. The unknown fields come last, because they get only the room that is left."""
         extra, progress = "", 0
         async with aclosing(answer):
             async for piece in answer:
@@ -162,14 +165,15 @@ class _Allowance:
 
 
 class Memory:
-    """Adds the messages of a turn to its session, each once, whatever processes the turn has. Made by `begin`.
+    """Adds each message of a turn to its session exactly once, even if several processes run the turn in succession.
 
-    The question waits here until the model answers it, so a question that is refused never reaches the session.
+    The question is held here until the model answers, so a refused question never reaches the session. Create an
+    instance with `begin`.
     """
 
     def __init__(self, session: Session, place: int) -> None:
         self._session = session
-        self._place = place  # of the turn's next message
+        self._place = place  # the position of the turn's next message
         self._durable = isinstance(session.ctx, TurnContext)
         self._pending: tuple[Said, ...] = ()
         self._latest: tuple[Said, ...] = ()  # the question, and the last round of tool calls
@@ -177,7 +181,7 @@ class Memory:
 
     @classmethod
     async def begin(cls, session: Session) -> Memory:
-        """Notes where the turn's messages begin."""
+        """Record the position at which the turn's messages start."""
         return cls(session, await session.ctx.step("begin to talk", len, session.said))
 
     @property
@@ -186,15 +190,15 @@ class Memory:
         return self._pending
 
     def hold(self, question: Said) -> None:
-        """Keeps the turn's question until the next `add`."""
+        """Hold the turn's question until the next `add`."""
         self._latest = joined((), [question])
         if self._durable and tuple(self._session.said[self._place : self._place + 1]) == self._latest:
-            self._place += 1  # a process that has died has stored it
+            self._place += 1  # an earlier process stored the question before it died
         else:
             self._pending = self._latest
 
     def history(self) -> tuple[Said, ...]:
-        """The messages that the model is to answer."""
+        """Return the messages to send to the model."""
         there = tuple(self._session.said)
         if self._durable and not self._pending and there[-1:] != self._latest[-1:]:
             self._pending = self._latest  # another turn used the session while this one had no process
@@ -202,17 +206,19 @@ class Memory:
         return there + joined(there, self._pending)
 
     def propose(self, history: tuple[Said, ...]) -> None:
-        """The model has accepted this changed form of `history()`, which the next `add` stores."""
+        """Record that the model accepted this edited form of `history()`. The next `add` stores it."""
         self._draft = self._session.said, history[: len(history) - len(self._pending)]
 
     async def accept(self) -> None:
-        """Stores the question, because the answer has begun. A durable turn has the question in its journal, and must
-        leave the session as it is until the answer is there, too."""
+        """Store the question, because the answer has started.
+
+        A durable turn has the question in its journal, and must not change the session until the answer is there too.
+        """
         if not self._durable and self._pending:
             await self.add()
 
     async def add(self, *said: Said) -> None:
-        """Adds messages, unless a process that has died since has done it. Raises as `Session.add`."""
+        """Add messages, unless an earlier process already stored them. Raises the errors of `Session.add`."""
         self._pending += said
         if said:
             earlier = self._latest if said[0].role == "tool" else self._latest[:1]
@@ -224,7 +230,7 @@ class Memory:
     async def close(self, *said: Said) -> None:
         """Adds the last messages of an interrupted turn. This asks no model for a summary, and makes no step."""
         await self._session.settle()
-        if self._stored_until() is not None:  # by the write that was interrupted
+        if self._stored_until() is not None:  # the interrupted write succeeded
             self._pending, self._place = (), len(self._session.said)
         self._pending += said
         await self._store(shorten=False)
@@ -241,13 +247,13 @@ class Memory:
         if (end := self._stored_until()) is not None:
             return end
         base = self._draft[1] if self._draft and self._draft[0] is session.said else tuple(session.said)
-        with suppress(ConfigurationError):  # another turn went on meanwhile, and has answered for these tools
+        with suppress(ConfigurationError):  # another turn ran meanwhile, and added results for these calls
             history = base + joined(base, self._pending)
             await session.replace(await session.within_limit(history) if shorten else history)
         return len(session.said)
 
     def _stored_until(self) -> int | None:
-        """Where the pending messages end, if they are stored. They have moved if a summary has replaced others."""
+        """Return the end position of the pending messages if they are stored. A summary may have moved them."""
         there, count = self._session.said, len(self._pending)
         if self._place == len(there):
             return None

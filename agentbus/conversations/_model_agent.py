@@ -1,4 +1,4 @@
-"""`Model`, as an agent's class declares it, or as a node hosts it."""
+"""The public `Model`, which an agent class declares or a node hosts, and the validation of structured output."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from .tools._toolbox import Given
 T = TypeVar("T")
 
 ATTEMPTS = 3
-"""Answers that a model may give before one must be valid."""
+"""Maximum attempts that a model has to produce valid structured output."""
 _THOUGHTS = re.compile(r"\A\s*<think>.*?</think>", re.DOTALL)
 _FENCED = re.compile(r"```(?:json)?(.*?)```", re.DOTALL | re.IGNORECASE)
 
@@ -46,23 +46,24 @@ OF_ASKER = ("longest", "settings", "context", "timeout_s")
 
 
 class Model(models.Model, HostedModel):
-    """A language model, declared in an agent's class: ``model = Model("gpt-x", budget=Budget("team", calls=100))``.
+    """A language model, declared in an agent class: ``model = Model("gpt-x", budget=Budget("team", calls=100))``.
 
-    Several nodes share one that a node hosts: ``Node(agents=[Model("gpt-x")])``. The classes of other agents name it:
-    ``model = Model(to="model")``.
+    To share a model between nodes, host it with ``Node(agents=[Model("gpt-x")])``. Other agents then refer to it by
+    name with ``model = Model(to="model")``.
 
     Args:
-        name_or_function: the model's name on its server, or a function that answers.
-        to: the name of the agent that hosts the model. With `to`, you can set only `longest`, `settings`, `context`,
+        name_or_function: The name of the model on its server, or a function that answers.
+        to: The name of the agent that hosts the model. With `to`, you can set only `longest`, `settings`, `context`,
             `timeout_s`, `budget` and `price`.
-        budget: pays for each call; one that would cost more than is left is not made. That of a hosted model limits all
-            who ask it together.
-        price: cents for a million tokens of the question, and of the answer. A budget in cents needs it.
-        more: `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`, `record`, `replay`: see
-            `agentbus.conversations.models`. With a budget of tokens or cents, `longest` is 16,384 unless given.
+        budget: Pays for each call. A call that could cost more than is left is not made. All callers share the budget
+            of a hosted model.
+        price: Cents per million input tokens and per million output tokens. A budget in cents requires a price.
+        more: `url`, `key`, `client`, `settings`, `timeout_s`, `context`, `longest`, `rate`, `record` and `replay`, as
+            described in `agentbus.conversations.models`. With a budget of tokens or cents, `longest` defaults to
+            16,384.
 
     Raises:
-        DefinitionError, ConfigurationError: an argument can't work.
+        DefinitionError, ConfigurationError: An argument is invalid.
     """
 
     description: ClassVar[str] = "A language model."
@@ -79,12 +80,15 @@ class Model(models.Model, HostedModel):
         if to is not None:
             _check_shared(to, {"name_or_function": name_or_function or None, **more})
         if budget is not None and not isinstance(budget, Budget):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise DefinitionError(f'Model: budget={shown(budget)}: write budget=Budget("name", cents=500)')
+            raise DefinitionError(
+                f'Model: budget={shown(budget)} is not a Budget. Write budget=Budget("name", cents=500)'
+            )
         if budget is not None and budget.terms.unit != "calls":
             more.setdefault("longest", LONGEST)
             if budget.terms.unit == "cents" and price is None:
                 raise DefinitionError(
-                    f"Model: {budget!r} is in cents: write price=(250, 1000), in cents for a million tokens"
+                    f"Model: {budget!r} is in cents, but the model has no price. Add price=(250, 1000), in cents "
+                    "per million tokens"
                 )
         super().__init__(name_or_function, **more)
         self.to = to
@@ -104,22 +108,23 @@ class Model(models.Model, HostedModel):
         settings: Mapping[str, Any] | None = None,
         attachments: Iterable[Attachment] = (),
     ) -> AsyncGenerator[Part, None]:
-        """Streams the answer to a question, and calls tools as the model needs them.
+        """Stream the answer to a question, and call the tools that the model requests.
 
         Args:
-            session: holds the earlier messages, and receives the new ones.
-            text: the question.
-            tools: what the model may call in this turn.
-            instructions: the system message of this turn. The session does not store it.
-            settings: more fields of the requests. They override the model's, except those of a shared model's host.
-            attachments: images that belong to the question.
+            session: Holds the earlier messages, and receives the new ones.
+            text: The question.
+            tools: The tools that the model may call in this turn.
+            instructions: The system message of this turn. The session does not store it.
+            settings: Additional fields of the requests. They override the model's settings, but not the settings of a
+                shared model's host.
+            attachments: Images that belong to the question.
 
         Raises:
-            ModelFailed: there is no complete answer. The session remains usable.
-            BudgetExceeded: a call may cost more than is left.
-            SchemaMismatch, PayloadTooLarge, Unauthorized: an attachment is no image, is too large, or names content
-                that its sender may not read.
-            SessionFull, SessionLost, StorageFailed: see `Session.add`.
+            ModelFailed: There is no complete answer. The session remains usable.
+            BudgetExceeded: A call could cost more than is left.
+            SchemaMismatch, PayloadTooLarge, Unauthorized: An attachment is not an image, is too large, or names content
+            that its sender may not read.
+            SessionFull, SessionLost, StorageFailed: See `Session.add`.
         """
         return self._turn(session, settings).talk(text, tools, instructions, list(attachments))
 
@@ -207,9 +212,12 @@ class Model(models.Model, HostedModel):
 
     @on_start
     async def _open(self, ctx: Context) -> None:
-        """Finds out before the first question whether the model can answer, and prepares it."""
+        """Check the configuration and prepare the model before the first question."""
         if self.to is not None:
-            raise DefinitionError(f'{self!r} asks a model that another agent is: host that one, Model("gpt-x") say')
+            raise DefinitionError(
+                f"{self!r} refers to a model that another agent hosts, so it cannot be hosted itself. Host a model "
+                'such as Model("gpt-x")'
+            )
         await ctx._port().bus.shared(OpenModels).of(self).prepare()  # pyright: ignore[reportPrivateUsage]
 
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
@@ -221,7 +229,7 @@ class Model(models.Model, HostedModel):
 
 @dataclass(frozen=True, slots=True)
 class _Configured:
-    """A `Provider` that asks a model with the options of one call."""
+    """A `Provider` that calls a model with the options of one call."""
 
     model: OpenModel
     options: Options
@@ -231,7 +239,7 @@ class _Configured:
 
 
 class _Windows(dict[Model, Window]):
-    """What one node knows of the context of each model."""
+    """The context window of each model, as far as this node knows it."""
 
     def __init__(self, _bus: object) -> None:
         super().__init__()
@@ -247,23 +255,23 @@ async def _whole(
 
 
 def _check_shared(to: str, others: dict[str, Any]) -> None:
-    """Raises `DefinitionError` for what only the node can have that hosts the model."""
+    """Raise `DefinitionError` for arguments that only the model's host can use."""
     check_name(to, "agent")
     for name, value in others.items():
         if value is not None and name not in OF_ASKER:
             written = shown(value) if name == "name_or_function" else f"{name}=..."
             raise DefinitionError(
-                f"Model({written}, to={to!r}): the model's own node needs that: write it there,"
-                f" Node(agents={{{to!r}: Model({written})}}), and here Model(to={to!r})"
+                f"Model({written}, to={to!r}): only the node that hosts the model can use this argument. Write "
+                f"Node(agents={{{to!r}: Model({written})}}) there, and Model(to={to!r}) here"
             )
 
 
 class Output(Generic[T]):
-    """The type of an answer.
+    """Describes a type to the model, and validates the answer against that type.
 
     Attributes:
-        schema: its JSON Schema, if that describes an object. Servers enforce no other schemas.
-        instructions: tell the model what to write. Many servers do not show the schema to the model.
+        schema: The JSON Schema of the type, if it describes an object. Servers enforce no other schemas.
+        instructions: The format instructions for the model. Many servers do not show the schema to the model.
 
     Raises:
         DefinitionError: JSON cannot describe the type.
@@ -281,7 +289,7 @@ class Output(Generic[T]):
         self.instructions = f"Answer with JSON only. It must match this JSON Schema:\n{json.dumps(schema)}"
 
     def read(self, answer: str) -> T:
-        """The value in an answer. Raises `ValueError` with a message for the model."""
+        """Parse the answer. Raises `ValueError` with a message for the model."""
         try:
             return self._adapter.validate_json(_json_in(answer))
         except ValidationError as error:
@@ -292,7 +300,7 @@ class Output(Generic[T]):
 
 
 def _json_in(answer: str) -> str:
-    """The JSON without the thoughts, code fences and sentences that models put around it."""
+    """Extract the JSON from the reasoning, code fences and sentences that models put around it."""
     text = _THOUGHTS.sub("", answer).strip()
     fenced = _FENCED.search(text)
     for candidate in (text, fenced[1] if fenced else "", text[text.find("{") : text.rfind("}") + 1]):

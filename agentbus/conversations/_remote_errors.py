@@ -1,4 +1,4 @@
-"""Errors of models, and how they get their type back when they come from another node or from a turn's journal."""
+"""Restores the types of model errors that come from another node or from the journal of a turn."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .sessions import SessionFull
 
 
 class AnswerInvalid(ModelFailed):
-    """The model's answer is not a valid value of the type that `Model.ask` was given as `output`, in three attempts.
+    """In three attempts, the model produced no valid value of the `output` type of `Model.ask`.
 
     Remedy:
         The message contains the last validation error. Describe the fields, simplify the type, or use a larger model.
@@ -33,7 +33,7 @@ KINDS: dict[str, type[AgentBusError]] = {kind.__name__: kind for kind in (*_MODE
 
 @contextmanager
 def own_errors() -> Generator[None, None, None]:
-    """Gives errors that the block raises their own type again."""
+    """Re-raise a `HandlerFailed` from the block as the original model error."""
     try:
         yield
     except HandlerFailed as error:

@@ -14,13 +14,13 @@ from ._chat_values import Said
 from .sessions._history_editing import NO_RESULT
 
 NO_ANSWER = Said("assistant", "(no answer)")
-"""Stands for an answer that is empty or missing."""
+"""Replaces an answer that is empty or missing."""
 START = Said("user", "(start of the conversation)")
 WITHHELD = "The tool has run, but the model's server refused its result."
 
 
 def repaired(said: Sequence[Said]) -> list[Said]:
-    """The history as it is sent."""
+    """Return the history in the form that is sent to the server."""
     system = "\n\n".join(each.text for each in said if each.role == "system" and each.text.strip())
     found: list[Said] = []
     for each in _with_results([each for each in said if _is_sent(each)]):
@@ -57,7 +57,7 @@ def unread(said: Sequence[Said]) -> list[int]:
 
 
 def withholding(said: Sequence[Said], positions: Sequence[int]) -> tuple[Said, ...]:
-    """The history in which these messages are marked as not to be sent."""
+    """Return the history with these messages marked as withheld."""
     marked = set(positions)
     return tuple(replace(each, withheld=True) if at in marked else each for at, each in enumerate(said))
 

@@ -1,4 +1,4 @@
-"""A turn: the model answers, tools that it wants are called, and it goes on with their results."""
+"""The tool loop of a turn: call the model, run the tools that it requests, and call it again with the results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from .tools._toolbox import Given
 __all__ = ["ROUNDS", "SUMMARIZE", "Models", "Turn", "talk"]
 
 ROUNDS = 32
-"""How often in a row a model may call tools before it must have answered."""
+"""Maximum consecutive rounds of tool calls before the model must answer."""
 CLOSING_S = 3.0
 """Seconds that an interrupted turn has to store its last messages."""
 
@@ -41,19 +41,19 @@ def talk(
     *,
     kept: bool = False,
 ) -> AsyncGenerator[Part, None]:
-    """Answers a text in a session, part by part: see `Turn`."""
+    """Stream the answer to a question in a session. See `ToolLoop`."""
     return Turn(Models(model, model, kept=kept), session).talk(text, tools, instructions)
 
 
 @dataclass(frozen=True, slots=True)
 class Models:
-    """The model of a turn.
+    """The providers that a turn uses.
 
     Attributes:
-        answering: the model, with the options of the call.
-        summarizing: the same model without those options.
-        window: its context.
-        kept: whether another node keeps its answers for a process that continues a durable turn.
+        answering: The model with the options of the call.
+        summarizing: The same model without those options.
+        window: The model's context window.
+        kept: Whether another node stores the answers for a process that continues a durable turn.
     """
 
     answering: Provider
@@ -64,7 +64,7 @@ class Models:
 
 @dataclass(slots=True)
 class _Round:
-    """One answer of the model as far as it has come, and the results of its calls by their position."""
+    """The part of one model answer received so far, and the results of its tool calls by position."""
 
     words: list[str] = field(default_factory=list[str])
     calls: list[Call] = field(default_factory=list[Call])
@@ -85,7 +85,7 @@ class _Round:
             self.usage = piece
 
     def message(self, size: int) -> Said:
-        """The whole answer to a request of `size` bytes."""
+        """Return the complete answer to a request of `size` bytes."""
         text = "".join(self.words)
         if not (self.calls or text.strip()):
             return NO_ANSWER
@@ -94,14 +94,14 @@ class _Round:
 
 
 class Turn:
-    """One question and all that follows it.
+    """Runs one turn, from the question through all tool calls to the final answer.
 
-    Each message is in the session before the next step begins; what tools return stays their result, whatever it says.
-    In a durable turn, another process goes on after the last step. If the process dies to which the model was just
-    answering, the model is asked again, and its new answer follows in a new paragraph.
+    Each message is stored in the session before the next step starts. Tool output always stays a tool result, whatever
+    it contains. In a durable turn, another process continues after the last step. If a process dies while the model is
+    answering, the model is called again, and its new answer follows in a new paragraph.
 
     Attributes:
-        answer: the text of the model's last message, when the turn has ended.
+        answer: The text of the model's last message, once the turn has ended.
     """
 
     def __init__(self, models: Models, session: Session) -> None:
@@ -111,17 +111,17 @@ class Turn:
         self._ctx = session.ctx
         self._answering: _Round | None = None
         self._calling: _Round | None = None
-        self._rounds = 0  # that the model has completed
+        self._rounds = 0  # completed rounds
         self._answered = False
 
     def talk(
         self, text: str, tools: Iterable[Given] = (), instructions: str = "", attachments: Sequence[Attachment] = ()
     ) -> AsyncGenerator[Part, None]:
-        """The parts of the answer. If the reader abandons them, the turn ends before the session is left.
+        """Stream the chunks of the answer. If the reader abandons them, the turn ends before the session is released.
 
         Raises:
-            ModelFailed: the model has not answered, or calls tools without end.
-            SessionFull, SessionLost, StorageFailed: see `Session.add`.
+            ModelFailed: The model did not answer, or does not stop calling tools.
+            SessionFull, SessionLost, StorageFailed: See `Session.add`.
         """
         system = [Said("system", instructions)] if instructions else []
 
@@ -163,7 +163,7 @@ class Turn:
                     async for part in parts:
                         yield part
             raise ModelFailed(
-                f"the model has called tools {ROUNDS} times in a row and not answered: look at what they return"
+                f"the model has called tools {ROUNDS} times in a row without answering. Check what the tools return"
             )
         except BaseException as error:
             with suppress(AgentBusError, TimeoutError):  # the next turn repairs what cannot be stored here
@@ -220,13 +220,13 @@ class Turn:
             async for piece in pieces:
                 if not isinstance(piece, str):
                     results = piece
-                elif piece:  # else another process has begun with these calls, and has died
+                elif piece:  # an empty piece means that another process started these calls and died
                     yield Part(waits_for=piece)
         self._calling = None
         await memory.add(*_results(current.calls, results))
 
     async def _fitting(self, current: _Round, results: Sequence[str]) -> list[str]:
-        """The results of a round, which share the room of the session, and of a journal's step."""
+        """Truncate the results of a round so that they fit into the session and into one journal step."""
         empty = _results(current.calls, [""] * len(results))
         room = self._session.room(empty)
         journal = await step_room(self._ctx)
@@ -237,11 +237,12 @@ class Turn:
         return fitting
 
     async def _summarize(self, said: Sequence[Said]) -> str:
-        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]  # it may not come to this one again
+        # a resumed turn may not repeat this summary
+        digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]
         return await self._ctx.step(f"summarize {digest}", summary, self._models.summarizing, said, self._models.window)
 
     async def _close(self, memory: Memory, question: Said, error: BaseException) -> None:
-        """Leaves a history after a failure or a stop from which the conversation can go on."""
+        """After a failure or a stop, leave a history from which the conversation can continue."""
         words = self._answering.words if self._answering and not isinstance(error, AnswerFiltered) else []
         text = "".join(words)
         last = Said("assistant", text) if text.strip() else NO_ANSWER

@@ -1,11 +1,11 @@
-"""Budgets: limits to what language models cost, which hold across processes.
+"""Budgets limit what language models cost, across processes.
 
-* `Budget`: a limit of cents, tokens or calls
-* `reserve`: makes room for a model call before it is made; `Spending` is told what it has cost
-* `declare`: lets a budget pay for messages
-* `BudgetWarning`: the event at 80 %
-* `Tills`: to be closed when a node stops
-* `list_budgets`, `free`: for those who look after them; `BudgetInfo`
+* `Budget` is a limit in cents, tokens or calls.
+* `reserve` reserves the maximum cost before a model call. Report the actual cost to its `Spending`.
+* `declare` lets a budget pay for messages.
+* `BudgetWarning` is the event that is published when 80 % is spent.
+* `Tills` holds a node's local balances, and is closed when the node stops.
+* `list_budgets`, `free` and `BudgetInfo` are for administration.
 """
 
 from __future__ import annotations

@@ -1,7 +1,19 @@
-"""Keeps a node's budgets for those who work for their owners, where frames are signed.
+"""Lets other nodes charge this node's budgets in a realm with signed frames.
 
-Only nodes that are enrolled for the owner's name may write its accounts there. The others compute a change as these do,
-and ask the owner's node to store it. It stores what `machine.allowed` allows, if the payment has its own signature.
+In such a realm, only nodes that are enrolled for the owner's name may write the owner's accounts. Other nodes compute a
+change and send it to the owner's node (the keeper). The keeper stores the change if `allowed` accepts it and the
+payment carries the keeper's own signature.
+
+Only the node that signed a payment checks the signature, so no keys are distributed. The signature covers:
+
+* The budget and its owner, so that nobody can spend a budget that was not given to them.
+* The turn, for a per-turn budget. Otherwise one payment would pay for any number of turns.
+* The hour. A payment is valid for as long as its account is stored, which is 1 or 30 days. An older payment would
+  reopen the account with its full limit.
+
+The message is not signed. A payment also covers the work that follows from the message, so its receiver could present
+it for other work anyway. Within an hour, all payments from a budget per agent, session or team are equal, and share one
+reservation.
 """
 
 from __future__ import annotations
@@ -34,18 +46,14 @@ HOUR_S = 3600
 
 
 class Signer:
-    """One node's. Where frames are not signed, nothing is.
-
-    Args:
-        bus: the node's.
-    """
+    """Signs and checks the payments from a node's own budgets. Without signed frames, signatures are empty."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._numbers = count(1)
 
     def signed(self, payment: Payment, terms: Terms) -> Payment:
-        """The payment with its signature."""
+        """Return the payment with its signature."""
         turn = ""
         if terms.per == "turn":  # the first message of a chain has no id yet
             turn = payment.turn or f"{payment.owner}:{self._bus.epoch}:budget-{next(self._numbers)}"
@@ -58,21 +66,21 @@ class Signer:
         same = bool(payment.turn) is (terms.per == "turn")
         if not same or not compare_digest(self._signature(payment), payment.signature):
             raise Unauthorized(
-                f"budget {payment.name!r} of {payment.owner!r}: it does not pay for this, as node {self._bus.node!r}"
-                " has not signed that with its present key"
+                f"budget {payment.name!r} of {payment.owner!r} does not pay for this call, because node "
+                f"{self._bus.node!r} has not signed the payment with its current key"
             )
 
     def check_time(self, payment: Payment, terms: Terms) -> None:
-        """Raises `Unauthorized` if the payment is too old for more calls. What was spent may be settled later."""
+        """Raise `Unauthorized` if the payment is too old for new calls. Earlier calls can still be settled."""
         lasts_s = TURN_S if terms.per == "turn" else SESSION_S
         if self._now_s() >= payment.since_s + HOUR_S + lasts_s:
             raise Unauthorized(
-                f"budget {payment.name!r} of {payment.owner!r}: it was set {lasts_s / 86400:.0f} days ago or before,"
-                " and does not pay for this any more"
+                f"budget {payment.name!r} of {payment.owner!r} does not pay for this call, because the payment "
+                f"was signed {lasts_s / 86400:.0f} days ago or earlier"
             )
 
     def _signature(self, payment: Payment) -> bytes:
-        """Ed25519 gives the same signature each time, so that making it again checks it."""
+        """Sign the payment. Ed25519 is deterministic, so a signature can be checked by computing it again."""
         attester = attester_of(self._bus.guard)
         if attester is None:
             return b""
@@ -83,7 +91,7 @@ class Signer:
 
 
 MOST = 1024
-"""Changes that are made at once. Each process asks for one at a time of each account."""
+"""Maximum concurrent changes. Each process requests one change per account at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +102,7 @@ class _Kept:
 
 
 class Keeper:
-    """One node's: ``bus.shared(Keeper)``."""
+    """Stores the account changes that other nodes request. Get it with ``bus.shared(AccountServer)``."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -104,8 +112,10 @@ class Keeper:
         self._changes: set[asyncio.Task[None]] = set()
 
     async def keep(self, port: Port, bucket: Bucket, budget: Budget) -> None:
-        """Signs what is paid from this budget of the port's agent, and keeps its accounts. Does nothing where frames
-        are not signed: everybody may write accounts there."""
+        """Start to sign the payments from a budget of the port's agent, and to serve its accounts.
+
+        This does nothing if frames are not signed, because every node may then write accounts.
+        """
         if self._bus.guard is None:
             return
         self._kept[port.source, budget.name] = _Kept(port, bucket, budget.terms)
@@ -118,15 +128,19 @@ class Keeper:
         )
 
     async def aclose(self) -> None:
-        """Hears of no more changes, and finishes those that it has."""
+        """Stop accepting changes, and finish the pending ones."""
         if self._subscription is not None:
             self._subscription.unsubscribe()
         if self._changes:
             await asyncio.wait(self._changes)
 
     def check(self, payment: Payment) -> None:
-        """Raises `Unauthorized` if this node has not signed the payment, or too long ago; `StorageFailed` if it does
-        not keep the budget."""
+        """Check that a payment is valid.
+
+        Raises:
+            Unauthorized: This node did not sign the payment, or the payment has expired.
+            StorageFailed: This node does not serve the budget.
+        """
         self._signer.check_time(payment, self._found(payment).terms)
 
     def _found(self, payment: Payment) -> _Kept:
@@ -139,7 +153,7 @@ class Keeper:
         self._signer.check(payment, kept.terms)
         return kept
 
-    # -- what others ask -------------------------------------------------------------------------------------------
+    # -- requests from other nodes ---------------------------------------------------------------------------------
 
     def _hear(self, inbound: Inbound) -> None:
         for index in range(len(inbound.frame.payloads) if inbound.opened and inbound.reply else 0):
@@ -159,23 +173,23 @@ class Keeper:
             return
         try:
             if len(self._changes) > MOST:
-                raise Busy(f"node {self._bus.node!r} has {MOST} budgets to change: try again")
+                raise Busy(f"node {self._bus.node!r} already has {MOST} pending budget changes. Try again later")
             async with asyncio.timeout(limit_s):
                 revision = await self._store(change, inbound.inbox.split(".")[2])
         except TimeoutError:
-            pass  # so does the request
+            pass  # the request has timed out too
         except AgentBusError as error:
             port.reply_error(inbound.inbox, number, error, hops)
         else:
             port.reply(inbound.inbox, number, AccountChanged(revision=revision), hops)
 
     def _port_of(self, owner: str) -> Port:
-        """Only an answer in the owner's name counts."""
+        """Return a port with the owner's name, because the requester accepts no other reply."""
         ports = {kept.port.source: kept.port for kept in self._kept.values()}
         return ports.get(owner) or next(iter(ports.values())).named(owner)
 
     async def _store(self, change: Change, holder: str) -> int:
-        """Stores an account for a node. Returns its revision; 0 if another change came first."""
+        """Store an account for another node. Return the new revision, or 0 after a conflict."""
         payment, kept = change.payment, self._found(change.payment)
         terms, what = kept.terms, f"budget {payment.name!r} of {payment.owner!r}"
         place = place_of(payment.owner, payment.name, terms.per, session=change.session, turn=payment.turn)
@@ -194,6 +208,6 @@ class Keeper:
         except Conflict:
             return 0
         except OverflowError:
-            raise BudgetExceeded(f"{what}: so much is not left. The call was not made.") from None
+            raise BudgetExceeded(f"{what}: the remaining amount is too small. The call was not made.") from None
         except ValueError as error:
-            raise Refused(f"{what}: node {holder!r} may not change its account so: {error}") from None
+            raise Refused(f"{what}: node {holder!r} may not make this change to the account, because {error}") from None

@@ -1,4 +1,4 @@
-"""One node's shares of all budgets."""
+"""Finds the budgets that a model call is charged to, and holds the node's local balance for each account."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from ._model import Budget, Place, Terms, place_of, terms_key
 from ._remote_accounts import KeptAccounts
 
 BUCKET = "checkpoints"
-"""The bucket, in which agents may write the keys below their own name."""
+"""The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
 TIMEOUT_S = 15.0
-"""Seconds that the storage has for an operation: more than the election of a new leader takes."""
+"""Timeout of a storage operation. It is longer than a leader election takes."""
 TERMS_S = 10.0
-"""Seconds for which the terms of others' budgets are remembered."""
+"""Seconds for which the terms of other owners' budgets are cached."""
 MOST_TERMS = 1024
 NEVER = 1 << 62
 """A revision that no key has."""
 
 
 async def open_bucket(transport: Transport, realm: str) -> Bucket:
-    """Where budgets are kept. Raises `StorageFailed`, also where the broker has no JetStream."""
+    """Open the bucket that stores budgets. Raises `StorageFailed`, also if the broker has no JetStream."""
     try:
         return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, timeout_s=TIMEOUT_S)
     except StorageFailed as error:
@@ -44,7 +44,7 @@ _Key = tuple[str, Terms, Payment | None]
 
 
 class Tills:
-    """One node's shares of all budgets: ``bus.shared(Tills)``. The node closes it."""
+    """A node's local balances for all budgets. Get it with ``bus.shared(Tills)``. The node closes it."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -55,12 +55,12 @@ class Tills:
         self._numbers = count(1)
 
     async def aclose(self) -> None:
-        """Settles all, and gives back what is reserved."""
+        """Settle all balances, and release their reservations."""
         for till in list(self._tills.values()):
             await till.close()
 
     async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[Till]:
-        """Those that a call pays into, always in the same order, so that no two calls wait for each other."""
+        """Return the balances that a call is charged to. Their order is fixed, so that calls cannot deadlock."""
         wanted: dict[tuple[str, Terms], Till] = {}
         _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
         if isinstance(cause, Cause) and cause.budget is not None:
@@ -76,14 +76,17 @@ class Tills:
         return sorted(wanted.values(), key=_key)
 
     async def _paid(self, ctx: Context, payment: Payment, place: Place, terms: Terms, session: str) -> Till:
-        """Where somebody else's budget is charged. Where frames are signed, its own node does that, also for nodes that
-        could: only it knows what it has signed."""
+        """Return the balance for the budget that came with a message.
+
+        With signed frames, changes go through the node that signed the payment, even if this node could write the
+        account. Only the signer can check the signature.
+        """
         if self._bus.guard is None:
             return self._till(ctx, await self.bucket(place.owner), place, terms)
         if not payment.signature:
             raise Unauthorized(
-                f"budget {payment.name!r} does not pay for this: {payment.owner!r} has not signed that. The node that"
-                " sets a budget has to `declare` it when it starts"
+                f"budget {payment.name!r} does not pay for this call, because {payment.owner!r} has not signed "
+                "the payment. The node that sets a budget must `declare` it when it starts"
             )
         if payment.keeper == self._bus.node:
             self._bus.shared(Keeper).check(payment)
@@ -94,7 +97,7 @@ class Tills:
     def _till(
         self, ctx: Context, accounts: Accounts, place: Place, terms: Terms, payment: Payment | None = None
     ) -> Till:
-        key = place.key, terms, payment  # a payment that nobody has checked has no part in what is reserved
+        key = place.key, terms, payment  # an unchecked payment must not share a reservation
         if key not in self._tills:
             name = f"{ctx.node}/{ctx.epoch}/{next(self._numbers)}"
             self._tills[key] = Till(ctx, accounts, place, terms, name, partial(self._forget, key))
@@ -110,29 +113,29 @@ class Tills:
         return self._bucket
 
     async def bucket(self, owner: str) -> Bucket:
-        """The bucket, where this node may write what `owner` has spent. Raises `Unauthorized`, `StorageFailed`."""
+        """Return the bucket if this node may write the accounts of `owner`. Raises `Unauthorized`, `StorageFailed`."""
         bucket = await self._opened()
         if owner not in self._may_write:
             try:
                 await bucket.update(terms_key(owner, "none"), b"", NEVER)
-            except Conflict:  # so it may write
+            except Conflict:  # a conflict proves that the write was permitted
                 pass
             except Unauthorized as error:
                 raise Unauthorized(
-                    f"this node may not charge budgets of {owner!r}: enroll it for an agent of that name, by"
-                    f" `agentbus identity enroll ... --agent {owner}`"
+                    f"this node may not charge budgets of {owner!r}. Enroll it for that agent with `agentbus "
+                    f"identity enroll ... --agent {owner}`"
                 ) from error
             self._may_write.add(owner)
         return bucket
 
     async def _find(self, owner: str, name: str) -> Terms | None:
-        """The terms of a declared budget; None: it is a word that nobody has declared."""
+        """Return the terms of a budget, or None if it has not been declared."""
         known = self._terms.get((owner, name))
         now = self._bus.loop.time()
         if known is not None and (now < known[1] or not self._bus.transport.connected):
             return known[0]
         entry = await (await self._opened()).get(terms_key(check_name(owner), check_name(name, "budget")))
-        if entry is None:  # it may be declared at any time
+        if entry is None:  # not cached, because it may be declared at any time
             return None
         found = decode_terms(entry.value, f"budget {name!r} of {owner!r}")
         if len(self._terms) >= MOST_TERMS:
@@ -147,9 +150,11 @@ def _key(till: Till) -> str:
 
 def _place(owner: str, name: str, terms: Terms, session: str, turn: str) -> Place:
     if terms.per == "session" and not session:
-        raise ConfigurationError(f"budget {name!r} of {owner!r} is for sessions, and there is none: use ctx.session")
+        raise ConfigurationError(
+            f"budget {name!r} of {owner!r} is for sessions, but this call has no session. Use ctx.session"
+        )
     if terms.per == "turn" and not turn:
         raise ConfigurationError(
-            f"budget {name!r} of {owner!r} is for turns, and no message is handled: name the turn="
+            f"budget {name!r} of {owner!r} is for turns, but no message is being handled. Pass turn="
         )
     return place_of(owner, name, terms.per, session=session, turn=turn)

@@ -1,4 +1,4 @@
-"""Accounts and terms of budgets as stored values, what is said to their keeper, and the event that warns of an end."""
+"""Encodes the stored accounts and terms of budgets, and the change requests that nodes send to a keeper."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ __all__ = [
 FORMAT = 1
 """The format that is written. Raise it when older releases would misread the new one."""
 CHANGE: str = AccountChange.DESCRIPTOR.full_name
-"""The type of a request to the keeper. An `AccountChanged` answers it."""
+"""The type name of a request to the keeper. The reply is an `AccountChanged`."""
 
 
 def encode(account: Account) -> bytes:
-    """The stored value."""
     return BudgetAccount(
         format=FORMAT,
         unit=account.unit,
@@ -46,13 +45,15 @@ def encode(account: Account) -> bytes:
 
 
 def decode(value: bytes, what: str) -> Account:
-    """The account of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode a stored account. Raises `CheckpointInvalid` with a message that starts with `what`."""
     try:
         read = BudgetAccount.FromString(value)
     except DecodeError:
-        raise CheckpointInvalid(f"{what}: what is stored is no account of a budget") from None
+        raise CheckpointInvalid(f"{what}: the stored value is not a budget account") from None
     if read.format != FORMAT:
-        raise CheckpointInvalid(f"{what}: its account has the format {read.format}, of a later release of agentbus")
+        raise CheckpointInvalid(
+            f"{what}: its account has the format {read.format} of a later release of agentbus. Upgrade this node"
+        )
     return Account(
         unit=cast("Unit", read.unit),
         scope=read.scope,
@@ -64,21 +65,19 @@ def decode(value: bytes, what: str) -> Account:
 
 
 def encode_terms(terms: Terms) -> bytes:
-    """The stored value."""
     return BudgetTerms(unit=terms.unit, limit=terms.limit, per=terms.per).SerializeToString()
 
 
 def decode_terms(value: bytes, what: str) -> Terms:
-    """The terms of a stored value. Raises `CheckpointInvalid`."""
+    """Decode stored terms. Raises `CheckpointInvalid`."""
     try:
         read = BudgetTerms.FromString(value)
     except DecodeError:
-        raise CheckpointInvalid(f"{what}: what is stored are no terms of a budget") from None
+        raise CheckpointInvalid(f"{what}: the stored value does not contain the terms of a budget") from None
     return Terms(cast("Unit", read.unit), read.limit, cast("Per", read.per))
 
 
 def encode_change(change: Change) -> AccountChange:
-    """The request to the keeper."""
     payment = change.payment
     return AccountChange(
         owner=payment.owner,
@@ -93,7 +92,7 @@ def encode_change(change: Change) -> AccountChange:
 
 
 def decode_change(payload: bytes, keeper: str) -> Change:
-    """What `keeper` is asked. Raises `SchemaMismatch`."""
+    """Decode a change request that `keeper` has received. Raises `SchemaMismatch`."""
     try:
         read = AccountChange.FromString(payload)
     except DecodeError as error:

@@ -1,4 +1,4 @@
-"""Shows what was spent of budgets, and gives back what killed processes have reserved."""
+"""Lists what budgets have spent, and releases the reservations of dead processes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ._codec import decode, encode
 from ._model import PLACE, SESSION_S, TURN_S, Account, Hold
 
 LOOKS = 3
-"""A process has ended if nobody listens for it so many times in a row."""
+"""A process counts as dead after this many consecutive checks find no subscriber for it."""
 LOOK_S = 0.5
 
 
@@ -23,11 +23,11 @@ class BudgetInfo:
     """What one agent, team, session or turn has spent of a budget.
 
     Attributes:
-        owner: who has declared the budget.
-        name: the budget's.
-        per: what it is for.
-        key: of the account.
-        account: the amounts, and who has reserved them.
+        owner: The agent or node that declared the budget.
+        name: The name of the budget.
+        per: Whether the limit applies per turn, session, agent or team.
+        key: The storage key of the account.
+        account: The amounts, and the processes that hold reservations.
     """
 
     owner: str
@@ -38,7 +38,7 @@ class BudgetInfo:
 
 
 async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, ...]:
-    """The accounts of all budgets of that name, the one that was changed last at the end. Raises `StorageFailed`."""
+    """Return the accounts of all budgets with this name, most recently changed last. Raises `StorageFailed`."""
     bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
     found: list[BudgetInfo] = []
@@ -49,15 +49,16 @@ async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, .
 
 
 async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ...]:
-    """Gives back to the budgets of that name what ended processes had reserved. What their last calls have cost,
-    up to a second before their end, is not counted then.
+    """Release what dead processes have reserved of the budgets with this name.
+
+    The cost of the calls in the last second of such a process is not counted.
 
     Returns:
-        What was given back, and to which account.
+        Each released reservation with its account.
 
     Raises:
-        Unauthorized: only nodes that are enrolled for the owner's name may do that.
-        StorageFailed: the storage did not answer.
+        Unauthorized: This node is not enrolled for the owner's name.
+        StorageFailed: The storage did not respond.
     """
     bus = speaker._port().bus  # pyright: ignore[reportPrivateUsage]
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
@@ -68,7 +69,7 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
         while gone and (entry := await bucket.get(info.key)) is not None:
             account = decode(entry.value, f"budget {name!r}")
             holds = tuple(hold for hold in account.holds if hold.id not in gone)
-            with suppress(Conflict):  # another process has changed it: once more
+            with suppress(Conflict):  # another process changed the account, so retry
                 await bucket.update(info.key, encode(replace(account, holds=holds)), entry.revision, ttl_s=ttl_s)
                 freed += [(info, hold) for hold in account.holds if hold.id in gone]
                 break
@@ -76,7 +77,7 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
 
 
 async def _has_ended(speaker: Speaker, hold: Hold) -> bool:
-    """Whether nobody listens for a process, also after a while: it may have lost its link for a moment."""
+    """Return whether a process has no subscription. Check repeatedly, because it may be reconnecting."""
     port = speaker._port()  # pyright: ignore[reportPrivateUsage]
     inbox = port.bus.inbox_of(hold.node, hold.epoch)
     for look in range(LOOKS):

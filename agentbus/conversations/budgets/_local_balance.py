@@ -1,4 +1,7 @@
-"""Keeps one process's share of one account: calls take from it, and a task reserves, settles and gives back."""
+"""Manages one process's share of one account.
+
+Calls draw on the share in memory. A background task reserves more, settles the costs, and releases what is unused.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
+from ..._backoff import backoff_s
 from ...agents._context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
 from ...storage.leases import Holder
@@ -18,13 +22,13 @@ from ._model import Account, Hold, Place, Terms, amount
 from ._remote_accounts import Accounts
 
 SETTLE_S = 1.0
-"""Seconds after which a process settles what it has spent, and gives back what it has not needed."""
+"""Seconds after which a process settles its costs and releases unused reservations."""
 LONGEST_S = 64.0
-"""The same where that fails again and again."""
+"""Maximum pause between attempts when settling keeps failing."""
 LOOK_S = 0.25
-"""Seconds after which a call that waits for room looks again."""
+"""Seconds between checks of the account while a call waits for a reservation."""
 RETRY_S = 0.01
-"""Seconds that a process waits at most after another one has changed the account first."""
+"""Maximum random pause after a conflict with another process."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -34,18 +38,15 @@ class _Waiting:
 
 
 class Till:
-    """One process's share.
+    """The part of an account that this process has reserved, so that most calls need no storage round trip.
 
     Args:
-        ctx: of a call that pays here.
-        accounts: have the account.
-        place: of the account.
-        terms: the limit.
-        name: tells this till from all others of the process.
-        ended: called when nothing is reserved any more.
-
-    Attributes:
-        place, terms: as given.
+        ctx: The context of a call that is charged to this account.
+        accounts: The store that holds the account.
+        place: The location of the account.
+        terms: The limit of the budget.
+        name: Distinguishes this balance from the others in the process.
+        ended: Called when nothing is reserved any more.
     """
 
     def __init__(
@@ -60,10 +61,10 @@ class Till:
         self._share = Share(Hold(name, ctx.node, ctx.epoch))
         self._waiting: list[_Waiting] = []
         self._judges: dict[str, HolderLiveness] = {}
-        self._others: tuple[Hold, ...] = ()  # who held something at the last look
-        self._failure: AgentBusError | None = None  # of the last look
+        self._others: tuple[Hold, ...] = ()  # the other holders at the last check
+        self._failure: AgentBusError | None = None  # the error of the last check
         self._looks = 0
-        self._spent = 0  # by all processes, at the last look
+        self._spent = 0  # the total of all processes at the last check
         self._gives_up = False  # nothing is reserved, and what was spent can't be settled
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -72,12 +73,12 @@ class Till:
     # -- calls -----------------------------------------------------------------------------------------------------
 
     async def take(self, most: int, *, timeout_s: float) -> None:
-        """Returns when a call that costs `most` at most has its room.
+        """Wait until `most`, the maximum cost of a call, is reserved.
 
         Raises:
-            BudgetExceeded: there is none.
-            StorageFailed, NotConnected: nobody knows, as the storage did not answer in time.
-            ConfigurationError: the account counts something else.
+            BudgetExceeded: Not enough is left.
+            StorageFailed, NotConnected: The storage did not respond in time.
+            ConfigurationError: The account uses another unit.
         """
         if self.terms.limit < most:
             raise self._exceeded(most, "")
@@ -92,29 +93,28 @@ class Till:
                 if self._failure is not None:
                     raise self._failure from None
                 if self._looks == looks:
-                    raise StorageFailed(f"budget {self.place.name!r}: its account did not come in time") from None
+                    raise StorageFailed(f"budget {self.place.name!r}: its account could not be read in time") from None
                 raise self._exceeded(most, self._reserved()) from None
         self._look(now=False)
 
     def begin(self, most: int) -> None:
-        """The call is made now. One that is counted as such has cost something from here on, whatever becomes of it."""
+        """Record the start of a call. A budget of calls is charged at this point, whatever the outcome."""
         if self.terms.unit == "calls":
             self._share.end(most, most)
 
     def end(self, most: int, cost: int) -> None:
-        """The call did cost `cost`."""
+        """Record the actual cost of a call."""
         if self.terms.unit != "calls":
             self._share.end(most, cost)
         self._look(now=self._share.used >= self._share.warns_at)
 
     def give_back(self, most: int) -> None:
-        """The call is not made."""
+        """Release the reservation of a call that is not made."""
         self._share.end(most, 0)
         self._look(now=False)
 
     async def close(self) -> None:
-        """Settles, and gives back all that no call needs which still goes on. If the storage does not answer, it stays
-        reserved."""
+        """Settle, and release all that running calls do not need. If the storage fails, the amount stays reserved."""
         self._closing = True
         self._look()
         if self._task is not None:
@@ -125,7 +125,7 @@ class Till:
             await waiting.room
         except asyncio.CancelledError:
             if waiting.room.done() and not waiting.room.cancelled() and waiting.room.exception() is None:
-                self._share.end(waiting.most, 0)  # it got its room when nobody waited any more
+                self._share.end(waiting.most, 0)  # the reservation arrived after the caller was cancelled
             raise
         finally:
             if waiting in self._waiting:
@@ -142,17 +142,17 @@ class Till:
             self._task = asyncio.get_running_loop().create_task(self._run(), name=f"budget {self.place.key}")
 
     async def _run(self) -> None:
-        last, pause_s = False, SETTLE_S
+        last, failures = False, 0
         while not last and not self._bus.closed:
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S if self._waiting else pause_s):
+                async with asyncio.timeout(LOOK_S if self._waiting else backoff_s(failures, SETTLE_S, LONGEST_S)):
                     await self._wake.wait()
             self._wake.clear()
             last = self._closing
             if self._waiting or self._closing or (not self._share.at_rest and self.ctx.transport.connected):
                 await self._settle()
                 fails = self._failure is not None and not self._waiting
-                pause_s = min(2 * pause_s, LONGEST_S) if fails else SETTLE_S
+                failures = failures + 1 if fails else 0
             at_rest = self._gives_up or (self._share.at_rest and not self._share.going)
             last = last or (at_rest and all(waiting.room.done() for waiting in self._waiting))
         self._ended(self)
@@ -178,12 +178,12 @@ class Till:
             await self._warn(settlement.account)
 
     async def _change(self) -> Settlement | None:
-        """Changes the account; None if another process has changed it first."""
+        """Update the account. Return None if another process changed it first."""
         share, key, what = self._share, self.place.key, f"budget {self.place.name!r}"
         entry = await self._accounts.get(key)
         account = Account(self.terms.unit, self.place.scope) if entry is None else decode(entry.value, what)
         if account.unit != self.terms.unit:
-            raise ConfigurationError(f"{what} counts {account.unit} so far, not {self.terms.unit}: use another name")
+            raise ConfigurationError(f"{what} already counts {account.unit}, not {self.terms.unit}. Use another name")
         self._others = tuple(hold for hold in account.holds if hold.id != share.id)
         gone = {hold.id for hold in self._others if self._waiting and self._is_over(hold)}
         waiting = [each.most for each in self._waiting if not each.room.done()]
@@ -223,7 +223,7 @@ class Till:
     # -- errors ----------------------------------------------------------------------------------------------------
 
     def _refuse(self, possible: int, error: AgentBusError | None = None) -> None:
-        """Ends the waiting of calls that may cost more than that."""
+        """Fail the waiting calls that could cost more than `possible`."""
         for waiting in self._waiting:
             if not waiting.room.done() and waiting.most > possible:
                 waiting.room.set_exception(error or self._exceeded(waiting.most, self._reserved()))

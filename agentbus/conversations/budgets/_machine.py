@@ -1,9 +1,11 @@
-"""The share of a budget that one process holds: calls take their part of it in memory. Pure.
+"""The accounting of one process's share of a budget. Pure.
 
-All processes change one account, by compare-and-set. Each reserves there what its calls may cost, and some more if it
-makes many of them; each settles what they did cost, and gives back the rest. So an account is as small after a million
-calls as after one. Invariant: as long as no call costs more than its maximum, what was spent and what is reserved is
-never more than the limit. What a killed process had reserved stays reserved.
+All processes change one account by compare-and-set. Each process reserves what its calls could cost, and somewhat more
+if it makes many calls. It later settles the actual cost and releases the rest. An account is therefore as small after a
+million calls as after one.
+
+Invariant: as long as no call exceeds its maximum cost, the sum of spent and reserved amounts never exceeds the limit.
+The reservation of a killed process stays in place.
 """
 
 from __future__ import annotations
@@ -17,14 +19,14 @@ from ._model import LARGEST, Account, Hold
 
 @dataclass(frozen=True, slots=True)
 class Settlement:
-    """A change of an account.
+    """A planned change of an account.
 
     Attributes:
-        account: the account as it should be.
-        top: what the share may spend after it: see `Share`.
-        possible: the greatest cost of a call that may still find room, now or when others give something back.
-        warns: whether 80 % are spent, for the first time.
-        warns_at: the value of `Share.used` from which on they are.
+        account: The new account.
+        top: The value of `BudgetShare.top` after the change.
+        possible: The highest cost that could still be reserved, now or after other processes release theirs.
+        warns: Whether spending has reached 80 % for the first time.
+        warns_at: The value of `BudgetShare.used` at which spending reaches 80 %.
     """
 
     account: Account
@@ -35,19 +37,21 @@ class Settlement:
 
 
 class Share:
-    """What one process holds of an account. `used` and `top` count from its beginning, and `used` is never set back, so
-    that it does no harm if nobody knows whether a change was stored.
+    """One process's share of an account.
+
+    `used` and `top` are totals since the share was created, and `used` is never reset. A write with an unknown outcome
+    therefore does no harm.
 
     Args:
-        me: the process, and what tells this share from others.
+        me: Identifies the process and the share.
 
     Attributes:
-        id: of its `Hold`.
-        used: what its calls have cost.
-        going: what calls that go on may cost beyond that.
-        top: `used` and `going` together may reach this.
-        settled: `used` at the last change that may have been stored.
-        warns_at: when `used` reaches this, a warning is due.
+        id: The id of the share's `Hold`.
+        used: The cost of the finished calls.
+        going: The maximum additional cost of the running calls.
+        top: The upper bound for the sum of `used` and `going`.
+        settled: The value of `used` at the last change that may have been stored.
+        warns_at: The value of `used` at which a warning is due.
     """
 
     def __init__(self, me: Hold) -> None:
@@ -59,36 +63,36 @@ class Share:
         self.settled = 0
         self.warns_at = inf
         self._before = 0
-        self._unsure = False  # whether the last change was stored
+        self._unsure = False  # True if the outcome of the last write is unknown
 
     @property
     def at_rest(self) -> bool:
-        """Whether there is nothing to settle or to give back."""
+        """Whether there is nothing to settle or release."""
         return not self._unsure and self.settled == self.used and self.top <= self.used + self.going
 
     def take(self, most: int) -> bool:
-        """Keeps room for a call that costs `most` at most, if there is so much."""
+        """Set aside `most` for a call, and return whether the share had enough."""
         if self.used + self.going + most > self.top:
             return False
         self.going += most
         return True
 
     def end(self, most: int, cost: int) -> None:
-        """So much of the room is not needed any more, and `cost` was spent: of a call, or of a part of it."""
+        """Release `most` and charge `cost`, for a call or a part of a call."""
         self.going -= most
         self.used += cost
 
     def settle(
         self, account: Account, limit: int, waiting: Sequence[int], gone: Container[str] = (), *, ahead: bool = True
     ) -> Settlement:
-        """Settles what was spent, and reserves what is needed now.
+        """Plan a change that settles the costs so far and reserves what is needed now.
 
         Args:
-            account: as it is stored.
-            limit: the budget's. Another process may go by another one.
-            waiting: the maximum costs of calls for which there is no room yet.
-            gone: the ids of shares whose processes have ended.
-            ahead: whether to reserve something for calls to come, too.
+            account: The stored account.
+            limit: The limit of the budget. Another process may use a different limit.
+            waiting: The maximum costs of the calls that have no reservation yet.
+            gone: The ids of the shares whose processes have ended.
+            ahead: Whether to reserve for future calls too.
         """
         others = [hold for hold in account.holds if hold.id != self.id]
         mine = next((hold for hold in account.holds if hold.id == self.id), None)
@@ -100,7 +104,7 @@ class Share:
             if wanted + most <= room:
                 wanted += most
         reserved = self.going + wanted
-        if ahead:  # who spends much need not ask for each call
+        if ahead:  # a busy process should not need a write for each call
             reserved += max(0, min(2 * new, (room - wanted) // 10))
         if reserved:
             others.append(replace(self._me, settled=self.used, reserved=reserved))
@@ -115,44 +119,48 @@ class Share:
         )
 
     def changes(self, account: Account, settlement: Settlement) -> bool:
-        """Whether the account has to be written. That is also so where it only seems to allow more than is known here:
-        what was read may be out of date, and only a write proves it."""
+        """Return whether the account must be written.
+
+        A write is also needed if the account merely appears to allow more. The value that was read may be stale, and
+        only a successful write proves that it is current.
+        """
         return settlement.account != account or settlement.top > self.top
 
     def writing(self, settlement: Settlement) -> None:
-        """The change is about to be stored: until that is known, only what is reserved in any case may be used."""
+        """Prepare for a write. Until its outcome is known, only the amount reserved in both cases may be used."""
         self.top = min(self.top, settlement.top)
         self._before, self.settled, self._unsure = self.settled, self.used, True
 
     def refused(self) -> None:
-        """It was not stored, as another process has changed the account."""
+        """Record that the write failed because another process changed the account."""
         self.settled = self._before
 
     def stored(self, settlement: Settlement) -> None:
-        """It is stored, or it changes nothing."""
+        """Record that the write succeeded or was unnecessary."""
         self.top, self.warns_at, self._unsure = settlement.top, settlement.warns_at, False
 
 
 def allowed(before: Account, after: Account, limit: int, holder: str) -> Account:
-    """The account to store when another process asks to replace `before` by `after`. It may add to what was spent, and
-    reserve what is left, all for itself.
+    """Check another process's request to replace `before` with `after`, and return the account to store.
+
+    The process may increase the spent amount and change its own reservations within the limit.
 
     Args:
-        limit: the budget's. The other process may go by a former one.
-        holder: the node that asks. The ids of its shares begin with its name and a slash.
+        limit: The limit of the budget. The other process may still use an earlier limit.
+        holder: The requesting node. The ids of its shares start with its name and a slash.
 
     Raises:
-        ValueError: it asks for anything else.
-        OverflowError: so much is not left.
+        ValueError: The request changes anything else.
+        OverflowError: Not enough is left.
     """
     others, kept = (
         [hold for hold in account.holds if not (hold.node == holder and hold.id.startswith(f"{holder}/"))]
         for account in (before, after)
     )
     if (before.unit, before.scope, others) != (after.unit, after.scope, kept):
-        raise ValueError("it changes what others have reserved, or what the account is for")
+        raise ValueError("it changes the reservations of other nodes, or the unit or scope of the account")
     if not before.spent <= after.spent <= LARGEST:
-        raise ValueError("it takes back what was spent")
+        raise ValueError("it reduces the spent amount")
     if after.spent + after.reserved > limit:  # some call may have cost more than its maximum
         by_others = sum(hold.reserved for hold in others)
         if grows(before, after) or (after.limit > limit and after.reserved > by_others):

@@ -1,4 +1,7 @@
-"""The values of budgets. Frozen. All amounts are whole numbers: calls, tokens, or millionths of a cent."""
+"""Immutable values and storage keys of budgets. All amounts are integers: calls, tokens, or millionths of a cent.
+
+Keys start with the owner's name, so that only nodes enrolled for that name may write them.
+"""
 
 from __future__ import annotations
 
@@ -14,18 +17,18 @@ from .._chat_values import Usage
 
 PLACE = "budgets"
 TURN_S = 86400.0
-"""Seconds after its last change for which the account of a turn is kept: a day."""
+"""Seconds for which the account of a turn is stored after its last change."""
 SESSION_S = 30 * 86400.0
-"""The same for a session, as for its history."""
+"""Seconds for which the account of a session is stored. The session's history is stored equally long."""
 
 
 Per: TypeAlias = Literal["turn", "session", "agent", "team"]
 Unit: TypeAlias = Literal["cents", "tokens", "calls"]
 Price: TypeAlias = tuple[float, float]
-"""Cents for a million tokens of the question, and of the answer."""
+"""Cents per million input tokens and per million output tokens."""
 LARGEST = 1 << 62
 MOST_TOKENS = 10**9
-"""Tokens that a call is believed to cost at most, whatever its server says."""
+"""Upper bound for the token counts that a server reports for one call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,20 +41,20 @@ class Terms:
 
 
 class Budget:
-    """A limit to what language models may cost: ``Budget("team-a", cents=500, per="session")``.
+    """A limit on what language models may cost: ``Budget("team-a", cents=500, per="session")``.
 
     Args:
-        name: letters, digits, ``-`` and ``_``.
-        cents, tokens, calls: the limit; give one of them. Cents may have fractions, down to a millionth.
-        per: what the limit is for: each ``"turn"``, each ``"session"``, each ``"agent"``, on all nodes that run one of
-            its name; or a ``"team"``: all who declare a budget of this name share it.
+        name: Letters, digits, ``-`` and ``_``.
+        cents, tokens, calls: The limit. Pass exactly one. Cents may have fractions down to a millionth.
+        per: The scope of the limit: each ``"turn"``, each ``"session"``, each ``"agent"`` (across all nodes that run an
+            agent of that name), or a ``"team"`` of all agents that declare a budget with this name.
 
     Attributes:
-        terms: the limit.
+        terms: The unit, limit and scope.
 
     Raises:
-        ConfigurationError: not one limit, or one that is no amount.
-        SubjectError: a name that is not allowed.
+        ConfigurationError: There is not exactly one limit, or the limit is not a valid amount.
+        SubjectError: The name is invalid.
     """
 
     __slots__ = ("name", "terms")
@@ -69,10 +72,10 @@ class Budget:
         limits: dict[Unit, float | Decimal | None] = {"cents": cents, "tokens": tokens, "calls": calls}
         given: list[tuple[Unit, float | Decimal]] = [(u, limit) for u, limit in limits.items() if limit is not None]
         if len(given) != 1:
-            raise ConfigurationError(f"Budget({name!r}): give one limit: cents=, tokens= or calls=")
+            raise ConfigurationError(f"Budget({name!r}) needs exactly one limit. Pass cents=, tokens= or calls=")
         if per not in get_args(Per):
             raise ConfigurationError(
-                f"Budget({name!r}): per={per!r}: write one of {', '.join(map(repr, get_args(Per)))}"
+                f"Budget({name!r}): per={per!r} is invalid. Use one of {', '.join(map(repr, get_args(Per)))}"
             )
         unit, limit = given[0]
         self.terms = Terms(unit, _whole(limit, 10**6 if unit == "cents" else 1, f"Budget({name!r}): {unit}"), per)
@@ -83,21 +86,21 @@ class Budget:
 
 def _whole(limit: float | Decimal, parts: int, what: str) -> int:
     try:
-        found = Decimal(str(limit)) * parts  # by its text: 0.1 is a tenth
+        found = Decimal(str(limit)) * parts  # via str, so that 0.1 is exactly a tenth
         whole = int(found)
     except (ArithmeticError, ValueError):
         whole, found = -1, Decimal()
     if whole != found or not 0 <= whole <= LARGEST:
         smallest = "millionths of a cent" if parts > 1 else "a whole number"
-        raise ConfigurationError(f"{what}={limit!r}: write {smallest}, from 0 to {LARGEST // parts}")
+        raise ConfigurationError(f"{what}={limit!r} is invalid. Use {smallest}, from 0 to {LARGEST // parts}")
     return whole
 
 
 def cost(unit: Unit, usage: Usage, price: Price | None, name: str) -> int:
-    """What a call costs, rounded up to a millionth of a cent.
+    """Return the cost of a call, rounded up to a millionth of a cent.
 
     Raises:
-        ConfigurationError: the budget `name` is in cents, and the model has no price, or one that is no amount.
+        ConfigurationError: The budget `name` is in cents, and the model has no valid price.
     """
     asked, answered = (min(max(0, tokens), MOST_TOKENS) for tokens in (usage.asked, usage.answered))
     if unit == "calls":
@@ -106,32 +109,32 @@ def cost(unit: Unit, usage: Usage, price: Price | None, name: str) -> int:
         return asked + answered
     if price is None:
         raise ConfigurationError(
-            f"budget {name!r} is in cents, and the model has no price: write Model(..., price=(250, 1000)), in cents"
-            " for a million tokens of the question, and of the answer"
+            f"budget {name!r} is in cents, but the model has no price. Write Model(..., price=(250, 1000)), in "
+            "cents per million input tokens and output tokens"
         )
     try:
         (cents, parts), (more, of) = (Decimal(str(each)).as_integer_ratio() for each in price)
     except (ArithmeticError, ValueError, TypeError):
-        raise ConfigurationError(f"price={price!r}: write two amounts of cents") from None
+        raise ConfigurationError(f"price={price!r} is invalid. Pass two amounts in cents") from None
     if cents < 0 or more < 0:
-        raise ConfigurationError(f"price={price!r}: write amounts from 0")
+        raise ConfigurationError(f"price={price!r} is negative. Pass amounts of 0 or more")
     return -(-(asked * cents * of + answered * more * parts) // (parts * of))
 
 
 def amount(value: int, unit: Unit) -> str:
-    """An amount as people write it, exactly: ``0.5`` for half a cent."""
+    """Format an amount exactly, for example ``0.5`` for half a cent."""
     return f"{Decimal(value).scaleb(-6).normalize():f}" if unit == "cents" else str(value)
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """The share that one process has of an account.
+    """The stored record of one process's share of an account.
 
     Attributes:
-        id: tells the shares of a process apart.
-        node, epoch: the process.
-        settled: what it has ever spent, as far as `Account.spent` has it.
-        reserved: what it may spend beyond that.
+        id: Distinguishes the shares of a process.
+        node, epoch: Identify the process.
+        settled: The total spending of the share that `Account.spent` includes.
+        reserved: The amount that the share may spend in addition.
     """
 
     id: str
@@ -143,15 +146,15 @@ class Hold:
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """What was spent of a budget, by one turn, session, agent or team; and who holds how much of the rest.
+    """The spending and reservations of one turn, session, agent or team.
 
     Attributes:
-        unit: of all amounts.
-        scope: the session's name, or the turn: mostly the id of a message, see `Payment`.
-        limit: as the process has it that wrote this last.
-        spent: by all processes, as far as they have settled it.
-        warned: the greatest limit of which a warning was published.
-        holds: the shares.
+        unit: The unit of all amounts.
+        scope: The session name or the turn id, which is usually a message id (see `Payment`).
+        limit: The limit according to the process that wrote the account last.
+        spent: The settled total of all processes.
+        warned: The highest limit for which a warning was published.
+        holds: The shares of the processes.
     """
 
     unit: Unit
@@ -163,19 +166,19 @@ class Account:
 
     @property
     def reserved(self) -> int:
-        """By all processes."""
+        """The total that all processes have reserved."""
         return sum(hold.reserved for hold in self.holds)
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What the keeper of a budget is asked to store.
+    """A request to the keeper of a budget to store an account.
 
     Attributes:
-        payment: as it came with the message. The keeper is who is asked.
-        session: the session's name, for a budget of sessions.
-        revision: of the account that is replaced; 0: there is none.
-        account: replaces it.
+        payment: The payment that came with the message. It names the keeper.
+        session: The session name, for a per-session budget.
+        revision: The revision of the account to replace, or 0 if there is none.
+        account: The new account.
     """
 
     payment: Payment
@@ -186,14 +189,14 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where an account is kept.
+    """Where an account is stored.
 
     Attributes:
-        owner: the agent or node that has declared the budget; the budget's name where a team shares it.
-        name: the budget's.
-        key: the account's.
-        scope: the session's name, or the turn, as `Account` has it.
-        ttl_s: seconds after its last change at which it is dropped; None for never.
+        owner: The agent or node that declared the budget. For a team budget, this is the budget's name.
+        name: The name of the budget.
+        key: The storage key of the account.
+        scope: The same as `Account.scope`.
+        ttl_s: Seconds after its last change at which the account expires, or None for never.
     """
 
     owner: str
@@ -209,7 +212,7 @@ def terms_key(owner: str, name: str) -> str:
 
 
 def place_of(owner: str, name: str, per: Per, *, session: str, turn: str) -> Place:
-    """The account that a call pays from."""
+    """Return the location of the account that a call is charged to."""
     if per == "team":
         return Place(name, name, f"{terms_key(name, name)}.team")
     if per == "agent":

@@ -1,4 +1,4 @@
-"""The accounts of a budget that another node keeps, as a `Till` changes them. Everybody may read them."""
+"""Access to accounts that only another node may write. Reads go to the bucket, and writes go to that node."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from ._codec import AccountChanged, encode_change
 from ._model import Change
 
 ANSWER_S = 15.0
-"""Seconds that a keeper has for a change, which is as much as its storage has."""
+"""Timeout for a change by the keeper. It equals the keeper's storage timeout."""
 
 
 def keeper_of(realm: str, node: str) -> str:
-    """Where a node is asked to change accounts. In a realm with identities it alone hears that."""
+    """Return the subject for a node's account changes. In a realm with identities, only that node receives it."""
     return f"{realm}.in.{check_name(node, 'node')}.budgets.keeper"
 
 
 class Accounts(Protocol):
-    """Where accounts are: see `agentbus.storage.Bucket`. Changes raise `Conflict` if another one came first."""
+    """The part of `agentbus.storage.Bucket` that accounts need. A write raises `Conflict` if another came first."""
 
     async def get(self, key: str) -> Entry | None:
-        """The present value."""
+        """Return the current value."""
         ...
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
@@ -38,16 +38,16 @@ class Accounts(Protocol):
 
 
 class KeptAccounts:
-    """Accounts that another node keeps, for one payment.
+    """The accounts that one payment is charged to, written through the payment's keeper.
 
     Args:
-        port: asks the keeper.
-        bucket: has the accounts.
-        payment: is signed, and says who keeps them.
-        session: the session's name, for a budget of sessions.
+        port: Sends the requests to the keeper.
+        bucket: The bucket to read the accounts from.
+        payment: The signed payment, which names the keeper.
+        session: The session name, for a per-session budget.
 
     Raises:
-        SubjectError: the payment's keeper is no name.
+        SubjectError: The keeper's name is invalid.
     """
 
     def __init__(self, port: Port, bucket: Bucket, payment: Payment, session: str) -> None:
@@ -58,17 +58,17 @@ class KeptAccounts:
         self.get = bucket.get
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
-        """As `update`, where there is no account yet."""
+        """Like `update`, for an account that does not exist yet."""
         return await self.update(key, value, 0, ttl_s=ttl_s)
 
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
-        """Has the keeper store an account. It knows the key and the time by itself.
+        """Ask the keeper to store an account. The keeper derives the key and the TTL itself.
 
         Raises:
-            Unauthorized: it has not signed the payment.
-            BudgetExceeded: the limit is lower now than it was.
-            StorageFailed: it did not answer, or its storage did not.
-            Conflict: another change came first.
+            Unauthorized: The keeper did not sign the payment.
+            BudgetExceeded: The limit has been lowered.
+            StorageFailed: The keeper or its storage did not respond.
+            Conflict: Another change came first.
         """
         payment, port = self._payment, self._port
         change = encode_change(Change(payment, self._session, revision, value))
@@ -77,9 +77,9 @@ class KeptAccounts:
             changed = await port.request(route, change, ANSWER_S, "")
         except (NoResponders, DeadlineExceeded, Busy) as error:
             raise StorageFailed(
-                f"budget {payment.name!r} of {payment.owner!r} is kept by node {payment.keeper!r}, which does not"
-                " answer now. No call was made. That node has to run, and to `declare` the budget when it starts."
-                f" ({error})"
+                f"budget {payment.name!r} of {payment.owner!r} is kept by node {payment.keeper!r}, which does not "
+                "answer. No call was made. That node must be running, and must `declare` the budget when it "
+                f"starts. ({error})"
             ) from None
         if not changed.revision:
             raise Conflict(f"{key}: another change came first")

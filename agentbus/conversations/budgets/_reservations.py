@@ -1,4 +1,4 @@
-"""Reserves what a model call may cost, before it is made, and settles what it did cost."""
+"""Reserves the maximum cost of a model call before the call, and settles the actual cost afterwards."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from ._local_balance import Till
 from ._model import Budget, Price, cost, terms_key
 
 WAIT_S = 60.0
-"""Seconds that a call waits for what others have reserved, where no requester sets a deadline."""
+"""Seconds that a call waits for other reservations to be released, if the request has no deadline."""
 ANSWER_S = 0.2
-"""Seconds before the requester's deadline at which the waiting ends, so that the error reaches the requester."""
+"""Waiting ends this many seconds before the deadline, so that the error still reaches the requester."""
 
 
 class Spending:
-    """A model call that is paid for.
+    """Collects the actual usage of a model call inside a `reserve` block.
 
     Attributes:
-        usage: what it has cost; None: nobody knows, so the most that it might.
-        metered: whether a budget counts the call's tokens or cents.
+        usage: The reported usage. If it stays None, the maximum cost is charged.
+        metered: Whether a budget counts the call's tokens or cents.
     """
 
     def __init__(self, *, metered: bool = False) -> None:
@@ -33,7 +33,7 @@ class Spending:
         self.usage: Usage | None = None
 
     def used(self, usage: Usage) -> None:
-        """The call has cost that: the server's count, or `Usage(0, 0)` if the server has refused it."""
+        """Report the server's token count, or `Usage(0, 0)` if the server refused the call."""
         self.usage = usage
 
 
@@ -41,25 +41,28 @@ class Spending:
 async def reserve(
     ctx: Context, budget: Budget | None, *, most: Usage, price: Price | None = None, session: str = "", turn: str = ""
 ) -> AsyncGenerator[Spending, None]:
-    """Makes room for a model call, in the model's own budget and in the one that pays for the message (`ctx.budget` of
-    `ctx.budget_owner`), if it was declared. Make the call in the block, and tell `Spending.used` its usage. Else, if it
-    was cancelled say, its maximum counts as spent.
+    """Reserve the maximum cost of a model call for the duration of the block.
+
+    The cost is reserved in the model's own budget, and in the budget that pays for the message (`ctx.budget` of
+    `ctx.budget_owner`) if that budget was declared. Make the call in the block, and pass its usage to `Spending.used`.
+    Otherwise, for example after a cancellation, the maximum is charged.
 
     Args:
-        ctx: of the handler.
-        budget: the model's own; None for none.
-        most: the usage that the call can have at most.
-        price: the model's, in cents for a million tokens of the question and of the answer.
-        session: the name of the session, for budgets of sessions.
-        turn: names the turn; by default the message that is handled.
+        ctx: The handler's context.
+        budget: The model's own budget, or None.
+        most: The maximum usage of the call.
+        price: Cents per million input tokens and per million output tokens.
+        session: The session name, for per-session budgets.
+        turn: The id of the turn. The default is the id of the message being handled.
 
     Raises:
-        BudgetExceeded: the call may cost more than is left. Do not make it.
-        ConfigurationError: a budget in cents and no price, a budget for sessions and no session, or one that counts
-            something else so far.
-        Unauthorized: the budget's owner has not signed that it pays for the message; or the node may not write what the
-            model's own budget has spent.
-        StorageFailed, NotConnected: the storage, or the owner's node, did not answer, and no room was reserved before.
+        BudgetExceeded: The call could cost more than is left. Do not make it.
+        ConfigurationError: A budget in cents has no price, a per-session budget has no session, or the account uses
+            another unit.
+        Unauthorized: The budget's owner has not signed the payment, or this node may not write the accounts of the
+            model's own budget.
+        StorageFailed, NotConnected: The storage or the owner's node did not respond, and not enough was reserved in
+        advance.
     """
     tills = await ctx._port().bus.shared(Tills).of(ctx, budget, session, turn)  # pyright: ignore[reportPrivateUsage]
     costs = [cost(till.terms.unit, most, price, till.place.name) for till in tills]
@@ -86,21 +89,21 @@ async def reserve(
 
 
 async def declare(speaker: Speaker, *budgets: Budget) -> None:
-    """Lets these budgets of an agent or node pay for messages: ``request(..., budget="trip")``. Whoever calls a model
-    because of such a message, charges them.
+    """Let these budgets of an agent or node pay for messages, as in ``request(..., budget="trip")``.
 
-    Call it whenever the agent or node starts. In a realm with identities, this node then signs such messages, and keeps
-    what was spent: others can charge the budgets only while it runs.
+    Every model call that such a message causes is charged to the budget. Call this function each time the agent or node
+    starts. In a realm with identities, this node signs the payments and records the spending, so other nodes can charge
+    the budgets only while this node runs.
 
     Raises:
-        Unauthorized: the node may not write in this name.
-        StorageFailed: the storage did not answer.
+        Unauthorized: The node may not write under this name.
+        StorageFailed: The storage did not respond.
     """
     port = speaker._port()  # pyright: ignore[reportPrivateUsage]
     tills, keeper = port.bus.shared(Tills), port.bus.shared(Keeper)
     for budget in budgets:
         bucket = await tills.bucket(port.source)
         if budget.terms.per == "team" and port.bus.guard is not None:
-            await tills.bucket(budget.name)  # where the team's account is
+            await tills.bucket(budget.name)  # check access to the team's account
         await bucket.put(terms_key(port.source, budget.name), encode_terms(budget.terms))
         await keeper.keep(port, bucket, budget)

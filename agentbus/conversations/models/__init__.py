@@ -1,7 +1,7 @@
-"""Models that answer: those of any OpenAI-compatible server, functions, and recorded conversations.
+"""Model backends: OpenAI-compatible servers, functions, and recorded conversations.
 
-`declaration` has `Model` and chooses between `openai`, `calling` and `replaying`; `recording` writes what any of them
-answers. `scripted_server` is a server for tests and demos.
+`_declaration` defines `Model`, and chooses between `_openai_client`, `_function_model` and `_replay`. `_recording`
+records the answers of any backend. `_scripted_server` is a server for tests and demos.
 """
 
 from __future__ import annotations

@@ -58,8 +58,11 @@ def _image(image: Image) -> Form:
 
 
 def _object(arguments: str) -> str:
-    """The arguments of an earlier call. Many servers refuse a whole conversation if they are not a JSON object that
-    their parser can read, so anything else is put into one as a string."""
+    """Return the arguments of an earlier call as a JSON object.
+
+    Many servers refuse the whole conversation if they cannot parse the arguments as an object. Invalid arguments are
+    therefore wrapped in an object as a string.
+    """
     try:
         value: object = json.loads(arguments)
         if isinstance(value, dict) and is_shallow(cast("Form", value)):
@@ -82,15 +85,15 @@ def is_shallow(value: object) -> bool:
 
 
 def call_of(given: Mapping[str, Any], number: int) -> Call:
-    """The call that a program writes as a dictionary: an element of OpenAI's ``tool_calls``, or only its ``function``.
-    The arguments are a dictionary, or JSON text.
+    """Convert a dictionary to a `Call`.
 
     Args:
-        given: ``{"name": "lookup", "arguments": {"query": "tea"}}``, say.
-        number: of this call in its answer; makes its id, if it has none.
+        given: An element of OpenAI's ``tool_calls``, or only its ``function``, such as ``{"name": "lookup",
+            "arguments": {"query": "tea"}}``. The arguments are a dictionary or a JSON string.
+        number: The position of the call in its answer. It is used for the id if the call has none.
 
     Raises:
-        ConfigurationError: it has no name.
+        ConfigurationError: The call has no name.
     """
     inner: object = given.get("function", given)
     function: Mapping[str, Any] = cast("Mapping[str, Any]", inner) if isinstance(inner, Mapping) else {}

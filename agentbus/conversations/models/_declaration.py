@@ -1,4 +1,4 @@
-"""`Model`, as agents declare it, and the open models of a node."""
+"""The declaration of a model, the validation of its arguments, and the models that a node has opened."""
 
 from __future__ import annotations
 
@@ -34,27 +34,28 @@ MOST_TOKENS = 2**32 - 1
 
 
 class Model:
-    """A language model, declared in an agent's class: ``model = Model("gpt-x")``. Nothing is opened here. Each node has
-    one `OpenModel` for each declaration, with connections and a rate of its own.
+    """A language model, declared in an agent class: ``model = Model("gpt-x")``.
+
+    The declaration opens no connection. Each node opens the model separately, with its own connections and rate limit.
 
     Args:
-        name_or_function: the model's name on its server; or a function that answers: ``async def scripted(messages,
-            tools)`` yields texts and tool calls (`agentbus.conversations.models._function_model`).
-        url: of any OpenAI-compatible server; by default ``OPENAI_BASE_URL``, or else OpenAI's.
-        key: by default ``OPENAI_API_KEY``. Both variables are read when the model is first asked.
-        longest: tokens of the longest answer; by default the server's own limit.
-        rate: how many requests to send; others wait for their turn. By default as many as there are.
-        record: a file to which each question and answer is added. Delete it to begin anew.
-        replay: a recorded file to answer from, without a server or a key.
-        settings: more fields of each request, such as ``{"temperature": 0}``. They are sent as they are.
-        timeout_s: the longest wait for the next chunk of an answer. The default is 600 for a server, and no limit for
-            a function.
-        context: the tokens that the model takes, question and answer together. By default the size is learned from
-            the server's first overflow error.
-        client: an ``AsyncOpenAI`` or ``AsyncAzureOpenAI`` client to use instead of `url` and `key`. You close it.
+        name_or_function: The name of the model on its server, or a function such as ``async def scripted(messages,
+            tools)`` that yields strings and tool calls.
+        url: The URL of an OpenAI-compatible server. The default is ``OPENAI_BASE_URL``, otherwise OpenAI's URL.
+        key: The API key. The default is ``OPENAI_API_KEY``. Both variables are read when the model is first called.
+        longest: The maximum tokens of an answer. The default is the server's own limit.
+        rate: A rate limit for requests. Requests above the limit wait. The default is no limit.
+        record: A file to which each question and answer is appended. Delete it to start again.
+        replay: A recorded file to answer from, without a server or a key.
+        settings: Additional fields of each request, such as ``{"temperature": 0}``. They are sent unchanged.
+        timeout_s: The longest wait for the next chunk of an answer. The default is 600 for a server, and no limit for a
+            function.
+        context: The size of the context window in tokens, for question and answer together. By default the size is
+            learned from the server's first overflow error.
+        client: An ``AsyncOpenAI`` or ``AsyncAzureOpenAI`` client to use instead of `url` and `key`. You must close it.
 
     Raises:
-        DefinitionError, ConfigurationError: an argument can't work.
+        DefinitionError, ConfigurationError: An argument is invalid.
     """
 
     def __init__(
@@ -80,11 +81,13 @@ class Model:
         elif isinstance(name_or_function, str):  # pyright: ignore[reportUnnecessaryIsInstance]
             self.name = name_or_function
         else:
-            raise DefinitionError(f"Model({shown(name_or_function)}): give the model's name, or a function")
+            raise DefinitionError(f"Model({shown(name_or_function)}) is invalid. Pass the model's name, or a function")
         if rate is not None and not isinstance(rate, Rate):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise DefinitionError(f"Model: rate={shown(rate)}: write rate=Rate(per_s=2.0), from agentbus.limits")
+            raise DefinitionError(
+                f"Model: rate={shown(rate)} is not a Rate. Write rate=Rate(per_s=2.0), with Rate from agentbus.limits"
+            )
         if record and replay:
-            raise DefinitionError("Model records or replays: leave out record= or replay=")
+            raise DefinitionError("Model cannot both record and replay. Remove record= or replay=")
         if client is not None:
             check_client(client, alone=not (url or key or self.function))
         self.url = check_url(url) if url else None
@@ -102,12 +105,12 @@ class Model:
         return f"Model({self.name!r})"
 
     def open(self) -> OpenModel:
-        """The model, ready to answer. Raises `ConfigurationError`: no server is set, or a file can't be used."""
+        """Open the model. Raises `ConfigurationError` if no server is set, or if a file cannot be used."""
         return OpenModel(self)
 
 
 class OpenModel:
-    """A `Provider` that answers as its declaration says. Close it."""
+    """A `Provider` that applies the backend, rate limit and timeout of a `Model`. It must be closed."""
 
     def __init__(self, model: Model) -> None:
         self._server: OpenAIModel | None = None
@@ -131,23 +134,24 @@ class OpenModel:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
-        """The answer, piece by piece: texts, tool calls, and the usage, if it is known. A reader that stops before the
-        end closes the generator, by `contextlib.aclosing`.
+        """Stream the answer as strings, tool calls and, if it is known, the usage.
+
+        A reader that stops early must close the generator, for example with `contextlib.aclosing`.
 
         Args:
-            said: what was said so far, the oldest first.
-            offers: the tools that the model may call.
-            longest: tokens of the answer, where that is less than the model's own limit. Functions and recordings have
-                none.
-            options: of this request. Its settings override the model's, and the shorter timeout counts.
+            said: The history, oldest message first.
+            offers: The tools that the model may call.
+            longest: The maximum tokens of the answer, if this is below the model's own limit. Functions and recordings
+                ignore it.
+            options: The options of this request. Its settings override the model's, and the shorter timeout applies.
 
         Raises:
-            ModelFailed: there is no whole answer; the type says why.
-            Exception: of the function that is the model.
+            ModelFailed: There is no complete answer. The subclass gives the reason.
+            Exception: Any error that a model function raises.
         """
         if self._bucket is not None:
             await self._wait(self._bucket)
-        await self.prepare()  # which does not count against the timeout
+        await self.prepare()  # this does not count against the timeout
         characters = Characters()
         timeout_s = min(filter(None, (options.timeout_s, self._timeout_s)), default=TIMEOUT_S if self._server else 0.0)
         options = replace(options, settings={**self._settings, **options.settings}, timeout_s=timeout_s)
@@ -163,7 +167,7 @@ class OpenModel:
             yield rest
 
     async def prepare(self) -> None:
-        """Loads what the first question would have to wait for: that takes seconds."""
+        """Load the client, which takes seconds, so that the first question need not wait for it."""
         if self._server is not None:
             await self._server.connect()
 
@@ -174,7 +178,7 @@ class OpenModel:
 
     async def _wait(self, bucket: Bucket) -> None:
         now = asyncio.get_running_loop().time
-        async with self._turn:  # in the order in which they came
+        async with self._turn:  # first come, first served
             while not bucket.take(1, now()):  # noqa: ASYNC110 - time has no event
                 await asyncio.sleep(bucket.retry_s())
 
@@ -193,14 +197,14 @@ async def _next(pieces: AsyncGenerator[Heard, None], timeout_s: float, *, begun:
 
 
 class OpenModels:
-    """The models of one node, each opened when it is first asked for: ``bus.shared(OpenModels).of(model)``."""
+    """Opens each model of a node on first use: ``bus.shared(OpenModels).of(model)``."""
 
     def __init__(self, _bus: object = None) -> None:
         self._open: dict[Model, OpenModel] = {}
         self._closed = False
 
     def of(self, model: Model) -> OpenModel:
-        """The node's own. Raises `ConfigurationError` as `Model.open` does."""
+        """Return this node's instance of the model. Raises `ConfigurationError` as `Model.open` does."""
         if self._closed:
             raise ConfigurationError(f"{model} is closed: its node has stopped")
         if model not in self._open:
@@ -208,7 +212,7 @@ class OpenModels:
         return self._open[model]
 
     async def aclose(self) -> None:
-        """Closes them. To be awaited when the node stops."""
+        """Close all models. The node calls this when it stops."""
         self._closed = True
         await asyncio.gather(*(model.aclose() for model in self._open.values()))
 
@@ -232,9 +236,9 @@ def check_settings(settings: object) -> dict[str, Any]:
 
 
 def check_tokens(name: str, tokens: object, least: int = 0) -> int:
-    """The argument `name`. Raises `DefinitionError` unless it is a number of tokens."""
+    """Return `tokens`, or raise `DefinitionError` if the argument `name` is not a valid number of tokens."""
     if isinstance(tokens, bool) or not isinstance(tokens, int) or not least <= tokens <= MOST_TOKENS:
-        raise DefinitionError(f"Model: {name}={shown(tokens)}: write a number of tokens")
+        raise DefinitionError(f"Model: {name}={shown(tokens)} is invalid. Pass a number of tokens")
     return tokens
 
 
@@ -248,7 +252,7 @@ def check_timeout(timeout_s: object) -> float:
         or not isfinite(timeout_s)
         or timeout_s <= 0
     ):
-        raise DefinitionError(f"Model: timeout_s={shown(timeout_s)}: write a number of seconds above 0")
+        raise DefinitionError(f"Model: timeout_s={shown(timeout_s)} is invalid. Pass a number of seconds above 0")
     return float(timeout_s)
 
 
@@ -263,18 +267,18 @@ def check_client(client: object, *, alone: bool) -> None:
 
 
 class Characters:
-    """Joins the halves of characters beyond U+FFFF that come in two pieces."""
+    """Joins UTF-16 surrogate pairs that a server has split between two chunks."""
 
     def __init__(self) -> None:
         self._half = ""
 
     def take(self, text: str) -> str:
-        """The text with the half that came before it, and without one at its end. A half alone becomes ``\\ufffd``."""
+        """Return the text, holding back a high surrogate at its end. A lone surrogate becomes U+FFFD."""
         text, self._half = self._half + text, ""
         if text and "\ud800" <= text[-1] <= "\udbff":
             text, self._half = text[:-1], text[-1]
         return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
     def end(self) -> str:
-        """What is left at the end of the answer."""
+        """Return what is left at the end of the answer."""
         return "\ufffd" if self._half else ""

@@ -1,4 +1,4 @@
-"""Finds the form of a request that a server accepts. Pure.
+"""Builds the body of a request, and finds the dialect that a server accepts. Pure.
 
 agentbus adds fields to a request that the program did not ask for: a length limit, a request for the usage, a schema,
 and the unknown fields of earlier answers. Servers disagree about each of them, and none may cause a refusal. So a
@@ -63,17 +63,17 @@ class Dialect:
 
 
 class Negotiation:
-    """The attempts at one request.
+    """Chooses the dialect for each attempt at one request.
 
     Args:
-        known: what the server has accepted before.
-        longest: the length limit; 0 for none.
-        fields: the names of the unknown fields in the history.
-        schema: whether the request has a schema.
+        known: The dialect that the server has accepted before.
+        longest: The length limit, or 0 for none.
+        fields: The names of the unknown fields in the history.
+        schema: Whether the request has a schema.
 
     Attributes:
-        attempt: the form to send next.
-        reason: the refusal to report. A refusal that a wrong guess has caused does not replace it.
+        attempt: The dialect to send next.
+        reason: The refusal to report. A refusal that a wrong guess has caused does not replace it.
     """
 
     def __init__(self, known: Dialect, longest: int, fields: frozenset[str], *, schema: bool) -> None:
@@ -170,17 +170,17 @@ def _word(name: str) -> str:
 
 
 class Request:
-    """One question to a model.
+    """One request to a model, whose body can be built in any `Dialect`.
 
     Args:
-        said: the history.
-        offers: the tools.
-        options: the caller's.
-        identity: names the model. Only its own unknown fields are sent back to it.
+        said: The history.
+        offers: The tools.
+        options: The caller's options.
+        identity: Identifies the model. Only its own unknown fields are sent back to it.
 
     Attributes:
-        fields: the names of those fields.
-        has_schema: whether a schema can be sent. With tools it is not, because many servers then call no tool.
+        fields: The names of those unknown fields.
+        has_schema: Whether a schema can be sent. It is not sent with tools, because many servers then call no tool.
     """
 
     def __init__(self, said: Sequence[Said], offers: Sequence[Offer], options: Options, identity: str) -> None:

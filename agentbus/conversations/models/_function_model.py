@@ -1,6 +1,6 @@
-"""Any callable as a model.
+"""Uses any callable as a model.
 
-A function takes what a model takes, in OpenAI's form, and gives its answer::
+The function receives the history and the tools in OpenAI's format, and yields its answer::
 
     async def scripted(messages, tools):
         if messages[-1]["role"] == "tool":
@@ -8,13 +8,13 @@ A function takes what a model takes, in OpenAI's form, and gives its answer::
         else:
             yield {"name": "lookup", "arguments": {"query": messages[-1]["content"]}}
 
-* ``messages``: a list of dictionaries, such as ``{"role": "user", "content": "Hello"}``, the oldest first. ``role`` is
-  ``system``, ``user``, ``assistant`` or ``tool``. An assistant's calls are its ``tool_calls``; a tool's message names
-  its call by ``tool_call_id``.
-* ``tools``: a list of dictionaries: ``{"type": "function", "function": {"name", "description", "parameters"}}``.
-* It yields texts, and tool calls as dictionaries or `Call`; a `Usage`, if tokens are to be counted. Generators may be
-  asynchronous or not. A function or coroutine may return one text or call, or a list of them. What does not ``await``
-  must be quick: the event loop waits for it.
+* ``messages`` is a list of dictionaries such as ``{"role": "user", "content": "Hello"}``, oldest first. The role is
+  ``system``, ``user``, ``assistant`` or ``tool``. An assistant message lists its calls in ``tool_calls``, and a tool
+  message names its call in ``tool_call_id``.
+* ``tools`` is a list of dictionaries: ``{"type": "function", "function": {"name", "description", "parameters"}}``.
+* The function yields strings, tool calls (as dictionaries or `Call`), and a `Usage` if tokens should be counted. It may
+  be a synchronous or asynchronous generator. A plain function or coroutine may return one string or call, or a list of
+  them. Code that does not ``await`` must be quick, because it blocks the event loop.
 """
 
 from __future__ import annotations
@@ -34,11 +34,7 @@ Function: TypeAlias = Callable[[list[Form], list[Form]], Any]
 
 
 class Calling:
-    """A model that is a function.
-
-    Raises:
-        DefinitionError: the function does not take two arguments.
-    """
+    """A model backend that calls a function. Raises `DefinitionError` unless the function takes two arguments."""
 
     def __init__(self, function: Function) -> None:
         check(function)
@@ -47,7 +43,7 @@ class Calling:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, _options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
-        """The function's answer. Raises what the function raises, and `ConfigurationError` for what is no answer."""
+        """Stream the function's answer. Its errors propagate, and an invalid value raises `ConfigurationError`."""
         calls = 0
         async with aclosing(results(self._function, messages_of(said), tools_of(offers))) as pieces:
             async for piece in pieces:
@@ -58,12 +54,12 @@ class Calling:
                     yield piece
                 else:
                     name = name_of(self._function)
-                    raise ConfigurationError(f"{name} gave {shown(piece)}: yield or return a text or a tool call")
+                    raise ConfigurationError(f"{name} produced {shown(piece)}. Yield or return a text or a tool call")
 
 
 def check(function: Function) -> None:
     """Raises `DefinitionError` unless the function takes ``messages`` and ``tools``."""
-    with suppress(ValueError):  # built-in functions do not say what they take
+    with suppress(ValueError):  # built-in functions have no signature
         try:
             inspect.signature(function).bind([], [])
         except TypeError as error:
@@ -72,12 +68,12 @@ def check(function: Function) -> None:
 
 
 def name_of(function: Function) -> str:
-    """The function's name, or its class's."""
+    """Return the name of the function, or of its class."""
     return getattr(function, "__name__", type(function).__name__)
 
 
 async def results(function: Function, messages: list[Form], tools: list[Form]) -> AsyncGenerator[object, None]:
-    """All that a function yields or returns. Its generator is closed when this one is."""
+    """Yield everything that the function yields or returns. Closing this generator closes the function's generator."""
     given = function(messages, tools)
     if inspect.isawaitable(given):
         given = await given

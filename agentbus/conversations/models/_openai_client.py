@@ -1,8 +1,8 @@
-"""Models behind any OpenAI-compatible server, by OpenAI's own client.
+"""Calls an OpenAI-compatible server through OpenAI's own client.
 
-The client repeats requests that were answered with 408, 409, 429 or 5xx, or not at all, as the response says:
-``x-should-retry``, ``retry-after-ms``, and ``Retry-After`` in seconds or as a date, up to two minutes; else after 0.5,
-1 and 2 s. An answer that has begun is never asked for again: its reader has heard a part of it.
+The client retries a request that gets no response, or the status 408, 409, 429 or 5xx. It follows the headers
+``x-should-retry``, ``retry-after-ms`` and ``Retry-After`` (seconds or a date, up to two minutes). Otherwise it retries
+after 0.5, 1 and 2 s. An answer that has started is never retried, because the reader already has part of it.
 """
 
 from __future__ import annotations
@@ -24,11 +24,8 @@ from ._overflow import overflow_of
 from ._stream_assembly import Assembly
 
 if TYPE_CHECKING:
-    from openai import APIStatusError, AsyncOpenAI, AsyncStream
+    from openai import APIError, APIStatusError, AsyncOpenAI, AsyncStream
     from openai.types.chat import ChatCompletionChunk
-
-if TYPE_CHECKING:
-    from openai import APIError
 
 
 LARGEST_EVENT = 8 << 20
@@ -46,23 +43,23 @@ RETRIES = 3
 TIMEOUT_S = 600.0
 """The default of the longest wait for the next chunk."""
 SHOWN = 300
-"""Characters of a strange answer that an error shows."""
+"""Characters of an unexpected response that an error message shows."""
 NEGOTIABLE = (400, 402, 413, 422)
 """The statuses with which servers refuse a field of a request, or its value."""
 
 
 class OpenAIModel:
-    """A model of a server.
+    """A model backend that calls a server.
 
     Args:
-        name: as the server calls it.
-        url: of the server; by default ``OPENAI_BASE_URL``, or else OpenAI's.
-        key: by default ``OPENAI_API_KEY``. A server of your own may need none.
-        longest: tokens of the longest answer; 0 for the server's own limit.
-        client: replaces `url` and `key`. Its owner closes it.
+        name: The name of the model on the server.
+        url: The server's URL. The default is ``OPENAI_BASE_URL``, otherwise OpenAI's URL.
+        key: The API key. The default is ``OPENAI_API_KEY``. A self-hosted server may need none.
+        longest: The maximum tokens of an answer, or 0 for the server's own limit.
+        client: Replaces `url` and `key`. Its owner closes it.
 
     Raises:
-        ConfigurationError: there is neither a URL nor a key, or one can't work. Nothing was sent.
+        ConfigurationError: There is neither a URL nor a key, or one of them is invalid. Nothing was sent.
     """
 
     def __init__(
@@ -74,7 +71,7 @@ class OpenAIModel:
         client: AsyncOpenAI | None = None,
     ) -> None:
         if not name:
-            raise ConfigurationError('Model() has no name: write Model("...") with the name of a model of your server')
+            raise ConfigurationError('Model() has no name. Write Model("...") with the name of a model on your server')
         url, self.key = _server(name, url, key) if client is None else (str(client.base_url), client.api_key or "")
         self._url, _, self._query = url.partition("?")  # errors do not show the query, which may contain a key
         self._name = name
@@ -88,12 +85,14 @@ class OpenAIModel:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
-        """The answer: text or `Progress` for each chunk; at the end the usage, if the server reports it, and the tool
-        calls. The connection is closed at once when the reader is cancelled, or closes the generator.
+        """Stream the answer: a string or `AnswerProgress` for each chunk, then the usage (if reported) and the tool
+        calls.
+
+        The connection is closed at once when the reader is cancelled or closes the generator.
 
         Raises:
-            ModelUnavailable, ModelRefused: there is no answer.
-            AnswerBroken, AnswerCutOff, AnswerFiltered: the answer is not whole.
+            ModelUnavailable, ModelRefused: There is no answer.
+            AnswerBroken, AnswerCutOff, AnswerFiltered: The answer is incomplete.
         """
         client = await self.connect()
         longest = min(filter(None, (longest, self._longest)), default=0)
@@ -119,10 +118,10 @@ class OpenAIModel:
             await self._client.close()
 
     async def connect(self) -> AsyncOpenAI:
-        """The client, which is made when it is first needed."""
+        """Return the client, which is created on first use."""
         async with self._connecting:
             if self._client is None:
-                # The import takes seconds, in which other agents go on.
+                # The import takes seconds, and must not block other agents.
                 self._client = await asyncio.to_thread(_make_client, self._url, self.key, self._query)
         return self._client
 
@@ -172,7 +171,9 @@ class OpenAIModel:
             pause = error.response.headers.get("retry-after")
             return ModelUnavailable(f"{text}; it asks to wait: Retry-After: {pause}" if pause else text)
         if error.status_code == 404:
-            text += f": is there a model {self._name!r}, and does the URL end as the server's manual says, /v1 say?"
+            text += (
+                f". Check that the server has a model {self._name!r}, and that the URL has the right path, such as /v1"
+            )
         if error.status_code == 413:
             text += " (request too large)"
         return ModelRefused(text)
@@ -188,28 +189,28 @@ def _server(name: str, url: str | None, key: str | None) -> tuple[str, str]:
     key = (key or os.environ.get("OPENAI_API_KEY") or "").strip()
     if not url and not key:
         raise ConfigurationError(
-            f"Model({name!r}) has no server: set OPENAI_API_KEY for OpenAI's, or OPENAI_BASE_URL for another one, "
-            "http://localhost:11434/v1 say; or give key= or url="
+            f"Model({name!r}) has no server. Set OPENAI_API_KEY for OpenAI, or OPENAI_BASE_URL for another server "
+            "such as http://localhost:11434/v1, or pass key= or url="
         )
     if not (key.isascii() and key.isprintable()):
-        raise ConfigurationError("the model's key has characters that no key has: copy it again")
+        raise ConfigurationError("the model's key contains invalid characters. Copy it again")
     return check_url(url or OPENAI), key
 
 
 def check_url(url: str) -> str:
-    """The URL. Raises `ConfigurationError` if it is not one of a web server."""
-    example = "write one such as http://localhost:11434/v1, without a user"
+    """Return the URL. Raises `ConfigurationError` unless it is a valid HTTP or HTTPS URL."""
+    example = "Use a URL such as http://localhost:11434/v1, without a user name"
     try:
         parts = urlsplit(url)
         usable = parts.scheme in ("http", "https") and parts.hostname and not parts.username
     except ValueError:
         usable = parts = None
     if not usable or parts is None:
-        raise ConfigurationError(f"the model's URL can't work: {example}")
+        raise ConfigurationError(f"the model's URL is invalid. {example}")
     try:
         _ = parts.port
     except ValueError:
-        raise ConfigurationError(f"the port of the model's URL is no number up to 65535: {example}") from None
+        raise ConfigurationError(f"the port of the model's URL is not a number up to 65535. {example}") from None
     return url
 
 
@@ -225,7 +226,7 @@ def _make_client(url: str, key: str, query: str) -> AsyncOpenAI:
 
 
 async def _check_kind(stream: AsyncStream[Any]) -> None:
-    """Raises `AnswerBroken` for a web page, or one piece of JSON, in place of a stream."""
+    """Raise `AnswerBroken` if the response is a web page or plain JSON instead of a stream."""
     kind = stream.response.headers.get("content-type", "").partition(";")[0]
     if kind in ("text/html", "application/json"):
         text = ""
@@ -239,7 +240,11 @@ async def _check_kind(stream: AsyncStream[Any]) -> None:
 
 
 def details(error: APIError) -> str:
-    """The server's message, and the fields of its error that the client leaves out: they may identify an overflow."""
+    """Return the server's message, with the error fields that may identify an overflow.
+
+    OpenAI's client finds a message only at ``error.message``. Other servers wrap the error in a list, send a list of
+    validation errors, or pass on the error of another provider in a further field.
+    """
     text, body = with_cause(error), error.body
     if is_shallow(body) and (message := _message(body)[:MAX_ERROR_CHARACTERS]) not in text:
         text = f"{text} - {message}"
@@ -250,7 +255,7 @@ def details(error: APIError) -> str:
 
 
 def with_cause(error: Exception) -> str:
-    """What a client's error says, and what caused it."""
+    """Return the message of a client error together with its cause."""
     cause = error.__cause__
     return f"{error} ({type(cause).__name__}: {cause})" if cause is not None else str(error)
 
@@ -274,10 +279,10 @@ def _message(body: Any) -> str:
 
 
 class EventLimit:
-    """Counts the bytes that the client reads from a response. The client has no option for such a limit.
+    """Limits the size of one server-sent event, which OpenAI's client would otherwise buffer without bound.
 
     Args:
-        response: of the client's HTTP library. Nothing has been read from it yet.
+        response: An unread response of the client's HTTP library.
     """
 
     def __init__(self, response: Any) -> None:
@@ -286,7 +291,7 @@ class EventLimit:
         response.aiter_bytes = self._counted
 
     def reset(self) -> None:
-        """Call it for each complete chunk."""
+        """Restart the count after a complete chunk."""
         self._pending = 0
 
     async def _counted(self, chunk_size: int | None = None) -> AsyncGenerator[bytes, None]:

@@ -1,13 +1,13 @@
-"""Writes what a model was asked and answered into a file, for `replaying`.
+"""Records a model's questions and answers in a file, which `_replay` reads.
 
-One line of JSON for each answer::
+Each answer is one line of JSON::
 
     {"messages": [...], "model": "gpt-x", "tools": [...], "answer": [[0.31, "Hel"], [0.02, "lo"]], "format": 2}
 
-``messages`` and ``tools`` are in OpenAI's form. Each piece of the answer has the seconds since the one before it. It is
-a text, ``{"call": [id, name, arguments]}``, ``{"usage": [asked, answered]}``, ``{"extra": [json]}``,
-``{"progress": [bytes]}``, or ``{"error": [type, text]}`` where the answer failed. A question with settings also has
-``"settings"``. An image is written as its SHA-256. A key is never written, not even where a tool has found it.
+``messages`` and ``tools`` are in OpenAI's format. Each piece of the answer is stored with the seconds since the
+previous piece. A piece is a string, ``{"call": [id, name, arguments]}``, ``{"usage": [asked, answered]}``, ``{"extra":
+[json]}``, ``{"progress": [bytes]}``, or ``{"error": [type, text]}`` if the answer failed. A question with settings also
+has ``"settings"``. An image is written as its SHA-256. The API key is never written, even if a tool result contains it.
 """
 
 from __future__ import annotations
@@ -26,27 +26,27 @@ from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progres
 from ._chat_format import Form, messages_of, tools_of
 
 Answering: TypeAlias = Callable[[Sequence[Said], Sequence[Offer], int, Options], AsyncGenerator[Heard, None]]
-"""The method `chat` of a model, with the tokens of the longest answer; 0: the model's own limit."""
+"""The `chat` method of a backend. The integer is the maximum tokens of the answer, or 0 for the model's own limit."""
 
 FORMAT = 2
 """Lines without a format were written by agentbus 0.1, which described the same tools differently."""
 SHORTEST_KEY = 12
-"""Characters. Shorter keys are no secrets: servers on one's own machine take any word."""
+"""Shorter keys are not treated as secrets, because local servers accept any word as a key."""
 LEAVING_S = 1.0
-"""A reader that left before the end has so much longer to leave when the answer is replayed."""
+"""If the reader stopped early during recording, the replay gives it this many extra seconds to stop."""
 
 
 class Recorder:
-    """Answers as another model does, and writes it down. Several may write into one file.
+    """Passes on the answers of another backend, and appends them to a file. Several recorders may share a file.
 
     Args:
-        answering: the other model.
-        name: the model's, for the file.
-        path: answers are added to what the file has.
-        key: is kept out of the file.
+        answering: The other backend.
+        name: The model name to record.
+        path: The file to append to.
+        key: The API key, which is masked in the file.
 
     Raises:
-        ConfigurationError: the file can't be written.
+        ConfigurationError: The file cannot be written.
     """
 
     def __init__(self, answering: Answering, name: str, path: str | Path, key: str = "") -> None:
@@ -59,7 +59,7 @@ class Recorder:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
     ) -> AsyncGenerator[Heard, None]:
-        """The other model's answer. It is written when it has ended, or its reader has left."""
+        """Stream the answer, and record it when it ends or the reader stops."""
         now = asyncio.get_running_loop().time
         before = now()
         answer: list[tuple[float, object]] = []
@@ -98,7 +98,7 @@ class Recorder:
 
 
 def question_of(name: str, said: Sequence[Said], offers: Sequence[Offer], options: Options = DEFAULTS) -> Form:
-    """What a model is asked, as a file has it."""
+    """Return a question in the form in which it is recorded."""
     question = {"messages": messages_of([_hashed(each) for each in said]), "model": name, "tools": tools_of(offers)}
     return {**question, "settings": dict(options.settings)} if options.settings else question
 

@@ -1,7 +1,7 @@
-"""Answers from a file that `recording` has written, without a server or a key.
+"""Answers from a file that `_recording` has written, without a server or a key.
 
-The pieces come in the time in which they came when they were recorded; in a simulation, in virtual time. A question
-that was recorded several times gets its answers in order, and then the last one again.
+The pieces arrive with their recorded timing, which is virtual time in a simulation. A question that was recorded
+several times gets its answers in order, and then the last answer repeatedly.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from ._chat_format import Form, call_of, messages_of
 from ._recording import question_of
 
 Answer: TypeAlias = list[tuple[float, Heard | ModelFailed]]
-"""Its pieces, each with the seconds before it."""
+"""The pieces of an answer, each with the pause before it in seconds."""
 
 
 @dataclass(slots=True)
 class _Recorded:
-    """A question, and its answers. `given`: how many of them."""
+    """A question with its recorded answers. `given` counts the answers replayed so far."""
 
     question: Form
     answers: list[Answer]
@@ -41,14 +41,14 @@ class _Recorded:
 
 
 class Replay:
-    """A model that repeats itself.
+    """A model backend that replays recorded answers.
 
     Args:
-        name: answers only what this model was asked; empty for any model's answers.
-        path: the file. A BOM, CRLF and empty lines do no harm.
+        name: Only the answers of this model are used. An empty name selects the answers of all models.
+        path: The recording. A BOM, CRLF line ends and empty lines are accepted.
 
     Raises:
-        ConfigurationError: the file can't be read, or a line is no recorded answer.
+        ConfigurationError: The file cannot be read, or a line is not a recorded answer.
     """
 
     def __init__(self, name: str, path: str | Path) -> None:
@@ -131,7 +131,7 @@ def difference(recorded: Form, asked: Form) -> str:
 
 
 def _leaves(value: object, where: str = "") -> Iterator[tuple[str, object]]:
-    """All texts and numbers in a question, by their places: ``messages[0].content``."""
+    """Yield all strings and numbers in a question with their paths, such as ``messages[0].content``."""
     if isinstance(value, dict):
         for name, inner in cast("Form", value).items():
             yield from _leaves(inner, f"{where}.{name}" if where else name)
@@ -143,7 +143,7 @@ def _leaves(value: object, where: str = "") -> Iterator[tuple[str, object]]:
 
 
 def _alike(one: str, other: str) -> int:
-    """How many characters are the same at the beginning."""
+    """Return the length of the common prefix."""
     pairs = enumerate(zip(one, other, strict=False))
     return next((index for index, (a, b) in pairs if a != b), min(len(one), len(other)))
 
@@ -166,7 +166,7 @@ def _load(path: str) -> list[tuple[Form, Answer, bool]]:
     except OSError as error:
         raise ConfigurationError(f"replay={path!r}: {error.strerror}") from error
     except UnicodeDecodeError:
-        raise ConfigurationError(f"replay={path!r} is not in UTF-8: save it as UTF-8") from None
+        raise ConfigurationError(f"replay={path!r} is not in UTF-8. Save it as UTF-8") from None
     found: list[tuple[Form, Answer, bool]] = []
     for number, line in enumerate(text.split("\n"), 1):
         if not line.strip():
@@ -179,7 +179,7 @@ def _load(path: str) -> list[tuple[Form, Answer, bool]]:
             found.append((question, answer, "format" in entry))
         except (ValueError, TypeError, KeyError) as error:
             told = f"{type(error).__name__}: {error}"
-            raise ConfigurationError(f"{path}, line {number} is no recorded answer: {told}") from None
+            raise ConfigurationError(f"{path}, line {number} is not a recorded answer: {told}") from None
     return found
 
 

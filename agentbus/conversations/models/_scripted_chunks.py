@@ -1,4 +1,4 @@
-"""What `scripted_server` sends for what a script yields, in the form of OpenAI's chat completions. Pure."""
+"""Converts what a script yields to the chat completion chunks that `ScriptedServer` sends. Pure."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from ._chat_format import Form, call_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """A script yields it in place of a piece, and the answer ends there.
+    """A failure that a script yields to end its answer.
 
     Attributes:
-        status: answers with this HTTP status, if nothing was sent before; 0 breaks the connection off in the middle of
-            a token.
-        headers: of that answer; ``{"Retry-After": "1"}``, say.
-        body: of that answer; by default an error in OpenAI's form.
-        finish: ends the answer properly with this ``finish_reason``: ``length``, say.
+        status: The HTTP status of the response, if nothing has been sent yet. With 0, the connection is closed in the
+            middle of a token.
+        headers: The headers of that response, such as ``{"Retry-After": "1"}``.
+        body: The body of that response. The default is an error in OpenAI's format.
+        finish: Ends the answer normally with this ``finish_reason``, such as ``length``.
     """
 
     status: int = 0
@@ -32,7 +32,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chunk:
-    """A script yields it to send fields that only some servers have. They are sent as they are.
+    """Server-specific fields that a script yields. They are sent unchanged.
 
     Attributes:
         delta: the ``delta`` of one chunk of the stream, such as ``{"reasoning_content": "Let me think."}``.
@@ -44,10 +44,10 @@ class Chunk:
 
 
 class Parrot:
-    """The script of a server that is given none. It repeats the last message, and does what that asks for:
+    """The default script. It echoes the last message, except for these commands:
 
-    * ``lookup {"query": "tea"}`` calls the tool ``lookup``, if it is offered. Several lines are several calls.
-    * ``429``, ``500`` and ``cut`` make the answer fail, ``cut`` in the middle of a token. Asked again, it succeeds.
+    * ``lookup {"query": "tea"}`` calls the tool ``lookup`` if that tool is offered. Each line makes one call.
+    * ``429``, ``500`` and ``cut`` make the answer fail, ``cut`` in the middle of a token. A retry succeeds.
     """
 
     def __init__(self) -> None:
@@ -74,14 +74,14 @@ class Parrot:
 
 
 class Scripted:
-    """One answer: what a script yields, as the ``choices`` of a stream.
+    """Builds the chunks of one answer from what a script yields.
 
     Args:
-        model: the name in the request.
-        messages: in the request; their words are counted as tokens, unless the script yields a `Usage`.
+        model: The model name in the request.
+        messages: The messages of the request. Each word counts as a token, unless the script yields a `Usage`.
 
     Attributes:
-        asked: the tokens of the messages.
+        asked: The tokens of the messages.
     """
 
     def __init__(self, model: str, messages: Sequence[Form]) -> None:
@@ -92,7 +92,7 @@ class Scripted:
         self._calls: list[Form] = []
 
     def deltas(self, piece: object) -> Iterator[Form]:
-        """The pieces to send: a text's words, or a call in three parts. Raises `ConfigurationError`."""
+        """Yield a string word by word, or a tool call in three deltas. Raises `ConfigurationError`."""
         if isinstance(piece, str):
             for word in re.findall(r"\s*\S+|\s+", piece):
                 self._text.append(word)
@@ -116,16 +116,15 @@ class Scripted:
                 yield {"tool_calls": [{"index": index, "function": {"arguments": part}}]}
 
     def chunk(self, delta: Form, finish: str | None = None) -> Form:
-        """A piece of the stream."""
         choice = {"index": 0, "delta": delta, "finish_reason": finish}
         return {**self._head, "object": "chat.completion.chunk", "choices": [choice]}
 
     def last(self) -> Form:
-        """The piece with the usage."""
+        """Return the final chunk, which has the usage."""
         return {**self._head, "object": "chat.completion.chunk", "choices": [], "usage": self._counted()}
 
     def finish(self) -> str:
-        """The reason for which an answer without faults ends."""
+        """Return the finish reason of an answer without faults."""
         return "tool_calls" if self._calls else "stop"
 
     def whole(self, finish: str) -> Form:

@@ -7,8 +7,8 @@
     async with ScriptedServer(script, strict=True) as server:
         model = Model("any", url=server.url)
 
-From the shell: ``python -m agentbus.conversations.models._scripted_server --port 0``. It prints its URL, and repeats
-what it is told (`Parrot`). It listens on this machine only, and takes one request a connection.
+From the shell, run ``python -m agentbus.conversations.models._scripted_server --port 0``. The server prints its URL and
+echoes each question (see `Parrot`). It listens on loopback only, and handles one request per connection.
 """
 
 from __future__ import annotations
@@ -40,30 +40,29 @@ MAY_FOLLOW = {
 __all__ = ["Chunk", "Fault", "Parrot", "ScriptedServer"]
 
 MOST = 64 << 20
-"""Bytes of a request."""
+"""Maximum bytes of a request."""
 KEPT = 1000
 
 
 class ScriptedServer:
-    """Use it with ``async with``.
+    """An OpenAI-compatible server with scripted answers, for tests. Use it with ``async with``.
 
     Args:
-        script: answers as a function that is a model does (`agentbus.conversations.models._function_model`).
-        It may yield a
-            `Fault` or a `Chunk`, too. By default a `Parrot`.
-        port: 0 for any that is free.
-        pause_s: seconds before each word.
-        strict: refuse, with status 400, the histories that real servers refuse. A system message must come first, user
-            and assistant must alternate, and no message may be empty. Each tool call needs its own id, a JSON object
-            as arguments, and one result. The last message must be a question or a result.
-        context: refuse messages of more tokens than this with ``context_length_exceeded``. Each word counts as a
-            token. 0 means no limit.
+        script: A function like those that `Model` accepts. It may also yield a `Fault` or a `Chunk`. The default is a
+            `Parrot`, which echoes the question.
+        port: The port to listen on, or 0 for any free port.
+        pause_s: The pause before each word.
+        strict: Refuse, with status 400, the histories that real servers refuse. A system message must come first, user
+            and assistant must alternate, and no message may be empty. Each tool call needs its own id, a JSON object as
+            arguments, and one result. The last message must be a question or a result.
+        context: Refuse messages of more tokens than this with ``context_length_exceeded``. Each word counts as a token.
+            0 means no limit.
 
     Attributes:
-        url: for `Model`, once it has started.
-        requests: the last 1,000, as they came.
-        refused: why `strict` refused a request, for the last 1,000 refusals.
-        left: how many clients have left before the end of their answer.
+        url: The URL to pass to `Model`, once the server has started.
+        requests: The last 1,000 requests as they were received.
+        refused: The reasons for the last 1,000 refusals by `strict`.
+        left: The number of clients that disconnected before the end of their answer.
     """
 
     def __init__(
@@ -129,7 +128,11 @@ class ScriptedServer:
             messages, tools = list[Form](request["messages"]), list[Form](request.get("tools") or [])
             answer = Scripted(str(request.get("model")), messages)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
-            _send(writer, 400, _error(f"no chat completion is asked for: {type(error).__name__}: {error}"))
+            _send(
+                writer,
+                400,
+                _error(f"the request is not a valid chat completion request: {type(error).__name__}: {error}"),
+            )
             return
         self.requests.append(request)
         if error_body := self._refuse(messages, answer.asked):
@@ -140,7 +143,7 @@ class ScriptedServer:
             await self._play(answer, stream, writer, (messages, tools))
         except ConnectionError:
             raise
-        except Exception as error:  # of the script
+        except Exception as error:  # the script raised
             if stream is None or not stream.begun:
                 text = _error(f"the script failed: {type(error).__name__}: {error}")
                 _send(writer, 500, text, {"X-Should-Retry": "false"})
@@ -187,7 +190,7 @@ class ScriptedServer:
 
 
 class _Stream:
-    """Server-sent events, in chunks. `begun`: something was sent."""
+    """Writes server-sent events in chunked encoding. `begun` is true once something has been sent."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
@@ -198,7 +201,7 @@ class _Stream:
         await self._writer.drain()
 
     def cut(self, event: Form) -> None:
-        """Sends a half."""
+        """Send only the first half of an event."""
         whole = _chunk(f"data: {json.dumps(event)}\n\n")
         self._write(whole[: len(whole) // 2])
 
@@ -213,14 +216,14 @@ class _Stream:
 
 
 async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes | None:
-    """The body of a request for a chat completion. None: it was another one, and is answered."""
+    """Return the body of a chat completion request. Answer any other request with an error, and return None."""
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
     length = headers.get("content-length", "")
     if not first.startswith("POST ") or not first.split()[1].partition("?")[0].endswith("/chat/completions"):
         _send(writer, 404, _error("this server answers POST /v1/chat/completions"))
     elif not (length.isascii() and length.isdigit()):
-        _send(writer, 411, _error("write the header Content-Length"))
+        _send(writer, 411, _error("the Content-Length header is required"))
     elif len(length) > 9 or int(length) > MOST:
         _send(writer, 413, _error(f"a request has at most {MOST} bytes"))
     else:
@@ -259,11 +262,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Runs the server until it is interrupted."""
     parser = argparse.ArgumentParser(
         prog="python -m agentbus.conversations.models._scripted_server",
-        description="An OpenAI-compatible server that repeats what it is told. It prints its URL: set OPENAI_BASE_URL "
-        "to it.",
+        description="An OpenAI-compatible server that echoes each question. Set OPENAI_BASE_URL to the URL that it prints.",
     )
-    parser.add_argument("--port", type=int, default=0, help="0 for any that is free")
-    parser.add_argument("--pause", type=float, default=0.02, metavar="SECONDS", help="before each word")
+    parser.add_argument("--port", type=int, default=0, help="port to listen on (default: any free port)")
+    parser.add_argument("--pause", type=float, default=0.02, metavar="SECONDS", help="pause before each word")
     parser.add_argument("--strict", action="store_true", help="refuse the histories that real servers refuse")
     given = parser.parse_args(arguments)
     with suppress(KeyboardInterrupt):
@@ -278,7 +280,13 @@ if __name__ == "__main__":
 
 
 def refusal(messages: Sequence[Form]) -> str:
-    """Why a strict server refuses these ``messages``, or an empty string if it accepts them."""
+    """Return why a strict server would refuse these messages, or an empty string if it would accept them.
+
+    No server has all of these rules, but each rule is enforced by a hosted API or by the chat template of a common open
+    model. A valid history has this form, in which each call has exactly one result::
+
+        system? (user (assistant-with-calls tool+)* assistant)* user (assistant-with-calls tool+)*
+    """
     try:
         json.dumps(messages, ensure_ascii=False).encode()
         return next(_faults(messages), "")

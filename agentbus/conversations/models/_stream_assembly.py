@@ -1,4 +1,4 @@
-"""Puts a streamed answer together: the text as it comes, tool calls when they are whole. Pure.
+"""Assembles a streamed answer. Text is passed on at once, and tool calls when they are complete. Pure.
 
 Servers differ in how they number the pieces of calls. A piece belongs to the call of its ``index``, or to the last call
 if it has no ``index``. It starts a new call if it has another ``id``, or names a tool although that call is complete.
@@ -34,7 +34,7 @@ _OF_CALL = frozenset({"index", "id", "type", "function"})
 
 @dataclass(slots=True)
 class _Pieces:
-    """A call that is still coming."""
+    """A tool call that is not complete yet."""
 
     id: str
     name: str = ""
@@ -43,15 +43,15 @@ class _Pieces:
 
 
 class Assembly:
-    """One answer.
+    """Collects the chunks of one answer, and checks that the answer is complete.
 
     Args:
-        identity: names the model in the unknown fields of its answer.
-        longest: the tokens that the server was asked to keep to; 0 for no limit.
+        identity: Identifies the model in the unknown fields of its answer.
+        longest: The token limit that was sent to the server, or 0 for no limit.
 
     Attributes:
-        characters: of text, so far.
-        unseen: bytes of reasoning and of tool calls, so far.
+        characters: The characters of text received so far.
+        unseen: The bytes of reasoning and tool calls received so far.
     """
 
     def __init__(self, identity: str = "", longest: int = 0) -> None:
@@ -68,24 +68,24 @@ class Assembly:
         self._usage: Usage | None = None
 
     def take(self, chunk: ChatCompletionChunk) -> str:
-        """The text in a piece of the stream, often empty.
+        """Add a chunk, and return its text, which is often empty.
 
         Raises:
-            AnswerBroken: the piece is not in OpenAI's form.
-            AnswerCutOff: the answer goes on although it is certainly over its limit.
+            AnswerBroken: The chunk is not in OpenAI's format.
+            AnswerCutOff: The answer continues although it is certainly over its limit.
         """
         try:
             return self._take(_form(chunk))
         except (AttributeError, TypeError, RecursionError) as error:  # the client checks no types
-            raise AnswerBroken(f"the model's server sent what is no piece of a chat completion: {error}") from error
+            raise AnswerBroken(f"the model's server sent an invalid chat completion chunk: {error}") from error
 
     def end(self) -> Iterator[Heard]:
-        """What is known when the stream has ended: the usage, the unknown fields, then the calls.
+        """Yield the usage, the unknown fields and the tool calls after the stream has ended.
 
         Raises:
-            AnswerBroken: the answer is not whole.
-            AnswerCutOff: the model reached its limit of tokens.
-            AnswerFiltered: the provider held the answer back.
+            AnswerBroken: The answer is incomplete.
+            AnswerCutOff: The model reached its token limit.
+            AnswerFiltered: The provider's content filter stopped the answer.
         """
         if self._usage is not None:
             yield self._usage
@@ -131,7 +131,7 @@ class Assembly:
         return text
 
     def _joined(self, text: str) -> str:
-        """The text without halves of characters: a server may have cut an emoji in two, as UTF-16 has it."""
+        """Join UTF-16 surrogate pairs, because a server may split an emoji between chunks."""
         text = self._half + text
         self._half = text[-1:] if "\ud800" <= text[-1:] <= "\udbff" else ""
         whole = text[: len(text) - len(self._half)]

@@ -1,8 +1,8 @@
-"""What agents remember of their conversations, in the realm's storage.
+"""Sessions store the conversation histories of agents in the realm's storage.
 
-* `session`: continues a conversation, one turn at a time; `Session` is its history
-* `list_sessions`, `read_session`, `delete_session`: for those who look after them; `SessionInfo`
-* `SessionFull`, `SessionLost`: its errors
+* `session` opens a conversation for one turn at a time, and yields its `Session`.
+* `list_sessions`, `read_session`, `delete_session` and `SessionInfo` are for administration.
+* `SessionFull` and `SessionLost` are the errors of sessions.
 """
 
 from __future__ import annotations

@@ -33,11 +33,11 @@ from .._codec import Attachment
 
 MEDIA_TYPES = ("image/png", "image/jpeg", "image/gif", "image/webp")
 LARGEST = 20 << 20
-"""Bytes of one attachment."""
+"""Maximum bytes of one attachment."""
 MOST_BYTES = 32 << 20
-"""Bytes of the attachments of one question, and of all images in one request."""
+"""Maximum bytes of the attachments of one question, and of all images in one request."""
 MOST = 100
-"""Attachments of one question."""
+"""Maximum number of attachments of one question."""
 FETCH_S = 20.0
 """Seconds that an earlier image has to arrive before a note replaces it."""
 REMOVED_S = 30 * 86400.0
@@ -51,12 +51,12 @@ _IN_USE = "used"
 
 
 class Attachments:
-    """The images of one session, for one turn.
+    """Stores and loads the images of one session during one turn.
 
     Args:
-        ctx: of the turn.
-        bucket: where the session is stored.
-        keep_s: seconds after its last use at which the session ends.
+        ctx: The context of the turn.
+        bucket: The bucket that stores the session.
+        keep_s: Seconds after its last use at which the session expires.
     """
 
     def __init__(self, ctx: Context, bucket: Store, keep_s: float) -> None:
@@ -244,7 +244,7 @@ async def _fetched(ctx: Context, address: str) -> bytes:
 
 
 def _sender_may_read_all(ctx: Context, root: Cid) -> bool:
-    """Checks each block of a file, because anybody can make a file that links to the blocks of others. Blocks."""
+    """Check each block of a file, because anybody can make a file that links to other people's blocks. Blocking I/O."""
     store = _station(ctx).store()
 
     def node(cid: Cid) -> bytes:
@@ -279,7 +279,7 @@ async def _announce(bucket: Store, agent: str, cids: Sequence[str]) -> None:
 
 
 def _remove(store: BlockStore, cids: Sequence[str]) -> None:
-    """Removes the attachments among this content. Blocks."""
+    """Remove the attachments among this content. Blocking I/O."""
     for root in map(Cid.parse, cids):
         if not any(tree.pinned for tree in store.trees(root=root)):
             with suppress(ContentNotFound):

@@ -1,4 +1,4 @@
-"""Sessions as stored bytes. The bytes of two histories, one behind the other, are the history of both."""
+"""Encodes sessions for storage. Concatenating two encoded histories gives the encoding of the combined history."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FORMAT = 1
 
 
 def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
-    """The bytes of a history. Images are included only with `images`; otherwise their addresses stand for them."""
+    """Encode a history. Images are stored as addresses, and their data is included only with `images`."""
     return SessionHistory(
         said=[
             SessionHistory.Said(
@@ -40,11 +40,11 @@ def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
 
 
 def decode(data: bytes, what: str) -> tuple[Said, ...]:
-    """The history of these bytes. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode a history. Raises `CheckpointInvalid` with a message that starts with `what`."""
     try:
         read = SessionHistory.FromString(data)
     except DecodeError:
-        raise CheckpointInvalid(f"{what}: its history is damaged: delete it, or use another name") from None
+        raise CheckpointInvalid(f"{what}: its history is damaged. Delete the session, or use another name") from None
     return tuple(
         Said(
             role=cast("Role", each.role),
@@ -61,7 +61,6 @@ def decode(data: bytes, what: str) -> tuple[Said, ...]:
 
 
 def encode_head(head: Head) -> bytes:
-    """The stored value."""
     return SessionHead(
         format=FORMAT,
         name=head.name,
@@ -76,14 +75,15 @@ def encode_head(head: Head) -> bytes:
 
 
 def decode_head(value: bytes, what: str) -> Head:
-    """The head of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode a stored head. Raises `CheckpointInvalid` with a message that starts with `what`."""
     try:
         read = SessionHead.FromString(value)
     except DecodeError:
-        raise CheckpointInvalid(f"{what}: this is no session: delete it, or use another name") from None
+        raise CheckpointInvalid(f"{what}: the stored value is not a session. Delete it, or use another name") from None
     if read.format != FORMAT:
         raise CheckpointInvalid(
-            f"{what}: it has format {read.format}, and this release of agentbus reads {FORMAT}: use the newest release"
+            f"{what} has format {read.format}, but this release of agentbus reads format {FORMAT}. Use the newest "
+            "release"
         )
     return Head(
         name=read.name,

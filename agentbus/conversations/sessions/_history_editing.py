@@ -1,6 +1,7 @@
-"""Keeps a history in a form that models accept: each tool call is followed by its result, and all text is valid.
+"""Keeps a history in a form that models accept, and chooses the messages to drop when it gets too long.
 
-A process may die, or a turn may be cancelled, between a call and its result. Then a result is added which says so.
+Each tool call must be followed by its result, and all text must be valid Unicode. If a process dies or a turn is
+cancelled between a call and its result, a placeholder result is added.
 """
 
 from __future__ import annotations
@@ -29,15 +30,15 @@ def open_calls(said: Sequence[Said]) -> list[str]:
 
 
 def closing(said: Sequence[Said]) -> tuple[Said, ...]:
-    """The results that a history needs at its end, for a model to accept it."""
+    """Return the placeholder results that the end of a history needs before a model accepts it."""
     return tuple(Said("tool", NO_RESULT, call_id=call_id) for call_id in open_calls(said))
 
 
 def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
-    """`new` as it may follow `said`: with results for the calls that got none, and with valid text.
+    """Prepare `new` for appending to `said` by adding missing results and fixing invalid text.
 
     Raises:
-        ConfigurationError: a result without a call.
+        ConfigurationError: A result has no matching call.
     """
     waiting, found = open_calls(said), list[Said]()
     for each in map(_valid, new):
@@ -48,8 +49,8 @@ def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
             waiting.remove(each.call_id)
         else:
             raise ConfigurationError(
-                f"a tool's result has call_id={each.call_id!r}, which no call before it has, or which has its result:"
-                " add the assistant's message with its calls first, then one result for each"
+                f"a tool result has call_id={each.call_id!r}, but no open call has this id. Add the assistant's "
+                "message with its calls first, then one result for each call"
             )
         found.append(each)
     return tuple(found)
@@ -61,7 +62,7 @@ def _valid(said: Said) -> Said:
 
 
 def _text(text: str) -> str:
-    """The text, with halves of characters replaced: a broken answer of a model may have them."""
+    """Replace lone surrogates, which a broken model answer may contain."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -70,16 +71,11 @@ def _text(text: str) -> str:
 
 
 def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[int]:
-    """Which messages have to go, by their positions, so that the others take `room` bytes or less.
+    """Return the positions of the messages to drop so that the others take at most `room` bytes.
 
-    Whole turns go, the oldest first: a question and all that followed it. If the last turn alone is too long, its
-    oldest tool calls go, each with its results. System messages, the last question and what came last always stay, so
-    the rest may be larger than `room`.
-
-    Args:
-        said: the history.
-        sizes: the bytes of each message.
-        room: bytes.
+    Whole turns (a question and all that followed it) are dropped, oldest first. If the last turn alone is too long, its
+    oldest tool calls are dropped with their results. System messages, the last question and the latest round always
+    stay, so the remainder may still exceed `room`. `sizes` has the bytes of each message.
     """
     gone: set[int] = set()
     size = sum(sizes)
@@ -92,7 +88,7 @@ def oldest(said: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[i
 
 
 def _parts(said: Sequence[Said]) -> Iterator[list[int]]:
-    """What can go, in this order."""
+    """Yield the groups of messages that can be dropped, in the order of dropping."""
     spoken = [position for position, each in enumerate(said) if each.role != "system"]
     last = max((position for position in spoken if said[position].role == "user"), default=-1)
     yield from _split(said, [position for position in spoken if position < last], "user")
@@ -100,7 +96,7 @@ def _parts(said: Sequence[Said]) -> Iterator[list[int]]:
 
 
 def _split(said: Sequence[Said], positions: Sequence[int], begins: str) -> Iterator[list[int]]:
-    """The positions in parts, each of which begins with that role."""
+    """Split the positions into groups that each start with the role `begins`."""
     part: list[int] = []
     for position in positions:
         if said[position].role == begins and part:

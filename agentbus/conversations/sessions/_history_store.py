@@ -1,8 +1,10 @@
-"""Keeps the bytes of one history in a store, where they can only be added to by the turn that was begun last.
+"""Stores the bytes of one history so that only the most recently started turn can write it.
 
-The newest bytes are in a small value, the head, which is written anew with each addition. When it gets too large, its
-bytes move to a value of their own. Invariants: each write replaces the head that this turn has written before, so a
-turn that another one has followed gets `SessionLost`. The values beside the head live longer than it.
+The newest bytes are in a small value, the head, which is rewritten with each addition. When the head gets too large,
+its bytes move to a separate value, a segment.
+
+Invariants: each write replaces the head that the same turn wrote before, so a superseded turn gets `SessionLost`.
+Segments expire later than the head.
 """
 
 from __future__ import annotations
@@ -20,27 +22,27 @@ from ._codec import decode_head, encode_head
 from ._model import Head, SessionLost
 
 TAIL_BYTES = 4 << 10
-"""Bytes of the head's tail, at most."""
+"""Maximum bytes of history in the head."""
 VALUE_BYTES = 32 << 10
-"""Bytes up to which the last value beside the head takes more: so there are few to read."""
+"""The last segment is extended up to this many bytes, so that there are few segments to read."""
 MOST_VALUES = 500
-"""Values beside the head after which all are written anew, into fewer."""
+"""Number of segments above which the history is compacted."""
 FORGOTTEN_S = 60.0
-"""Seconds after which the store forgets the deletion of a value."""
+"""TTL of the marker of a deleted value."""
 AT_ONCE = 64
-"""Values that are read at the same time."""
+"""Number of segments that are read concurrently."""
 
 
 class Archive:
-    """One session's, for one turn.
+    """Reads and writes the history of one session during one turn.
 
     Args:
-        store: the store.
-        key: of the head.
-        name: the session's.
-        turn: names this turn among all.
-        keep_s: seconds after which a session that is not used ends.
-        clock: seconds since 1970.
+        store: The key-value store.
+        key: The key of the head.
+        name: The name of the session.
+        turn: The unique id of this turn.
+        keep_s: Seconds after which an unused session expires.
+        clock: Returns the Unix time.
     """
 
     def __init__(
@@ -55,27 +57,26 @@ class Archive:
         self._clock = clock
         self._head = Head()
         self._revision: int = 0
-        self._last = b""  # the newest value beside the head, if it may take more
-        self._unsure: Head | None = None  # written, perhaps: the store did not answer
+        self._last = b""  # the newest segment, if it can be extended
+        self._unsure: Head | None = None  # a head whose write was not acknowledged
 
     @property
     def store(self) -> Store:
-        """The store."""
         return self._store
 
     @property
     def keep_s(self) -> float:
-        """Seconds after which the session ends if it is not used."""
+        """Seconds after which an unused session expires."""
         return self._keep_s
 
     @property
     def worn(self) -> bool:
-        """Whether the history has to be written anew: it is in too many values, or they expire too soon."""
+        """Whether the history must be rewritten, because it has too many segments or they expire too soon."""
         head, needed_s = self._head, self._clock() + 1.5 * self._keep_s
         return head.end - head.first > MOST_VALUES or (head.kept > 0 and head.expires_s < needed_s)
 
     async def begin(self) -> bytes:
-        """Has all writes of former turns refused, and returns the history. Raises `CheckpointInvalid`."""
+        """Fence off the writes of earlier turns, and return the history. Raises `CheckpointInvalid`."""
         while True:
             entry = await self._store.get(self._key)
             head = Head(name=self._name) if entry is None else decode_head(entry.value, self._what)
@@ -95,8 +96,11 @@ class Archive:
             return b"".join([*rest, mine.tail])
 
     async def add(self, data: bytes) -> None:
-        """Adds to the history. Raises `SessionLost`, `StorageFailed`, `StorageFull`: after the last two and after a
-        cancellation, `settle` says whether it was added."""
+        """Append to the history.
+
+        Raises `SessionLost`, `StorageFailed` or `StorageFull`. After the last two, and after a cancellation, call
+        `settle` to find out whether the data was stored.
+        """
         head = replace(self._head, tail=self._head.tail + data)
         if len(head.tail) <= TAIL_BYTES:
             await self._write(head, [])
@@ -111,7 +115,7 @@ class Archive:
         await self._write(head, [*changes, *removed(self._key, old)])
 
     async def settle(self) -> bool:
-        """Whether the last write was done after all, which had failed without a clear answer. Raises `SessionLost`."""
+        """Return whether the last unacknowledged write was stored. Raises `SessionLost`."""
         entry = await self._store.get(self._key)
         if entry is None or decode_head(entry.value, self._what).turn != self._turn:
             raise self._lost()
@@ -121,10 +125,8 @@ class Archive:
         self._unsure = None
         return done
 
-    # -- inside ----------------------------------------------------------------------------------------------------
-
     def _moved(self, head: Head) -> tuple[Head, list[Put | Delete]]:
-        """The head without its tail, and the values that take it."""
+        """Return the head without its tail, and the writes that move the tail to segments."""
         last = self._last if len(self._last) + len(head.tail) <= VALUE_BYTES else b""
         data, first = last + head.tail, head.end - bool(last)
         most, ttl_s = self._store.max_value, 2.0 * self._keep_s
@@ -152,13 +154,14 @@ class Archive:
 
     def _lost(self) -> SessionLost:
         return SessionLost(
-            f"{self._what}: another turn has continued it, or it was deleted. Nothing was stored: open it again"
+            f"{self._what}: another turn has continued it, or it was deleted. Nothing was stored. Open the "
+            "session again"
         )
 
 
 @contextmanager
 def _said_what_to_delete() -> Generator[None]:
-    """Has `StorageFull` say how to make room."""
+    """Add advice on freeing space to a `StorageFull`."""
     try:
         yield
     except StorageFull as error:
@@ -167,18 +170,19 @@ def _said_what_to_delete() -> Generator[None]:
 
 
 async def read_rest(store: Store, key: str, head: Head, what: str) -> list[bytes]:
-    """The values beside a head, the oldest first. Raises `CheckpointInvalid` if one is missing; `what` begins its
-    text."""
+    """Read the segments of a head, oldest first. Raises `CheckpointInvalid`, prefixed by `what`, if one is missing."""
     found: list[bytes] = []
     for first in range(head.first, head.end, AT_ONCE):
         numbers = range(first, min(first + AT_ONCE, head.end))
         for entry in await gather(*(store.get(f"{key}.{number}") for number in numbers)):
             if entry is None:
-                raise CheckpointInvalid(f"{what}: a part of it is missing: delete it, or use another name")
+                raise CheckpointInvalid(
+                    f"{what}: a part of its history is missing. Delete the session, or use another name"
+                )
             found.append(entry.value)
     return found
 
 
 def removed(key: str, head: Head) -> list[Put | Delete]:
-    """The changes that delete the values beside a head."""
+    """Return the changes that delete the segments of a head."""
     return [Delete(f"{key}.{number}", ttl_s=FORGOTTEN_S) for number in range(head.first, head.end)]

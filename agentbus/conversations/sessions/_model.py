@@ -1,4 +1,4 @@
-"""The values of sessions: what is stored, what is listed, and what can go wrong. Frozen."""
+"""Immutable values and errors of sessions."""
 
 from __future__ import annotations
 
@@ -15,33 +15,32 @@ class SessionFull(AgentBusError):
     """A message does not fit into its session. Nothing was stored, and nothing was lost.
 
     Remedy:
-        Use a greater `limit`, a shorter message, another `overflow` than `"refuse"`, or a new session.
+        Use a higher `limit`, a shorter message, an `overflow` other than `"refuse"`, or a new session.
     """
 
     code = 507
 
 
 class SessionLost(Conflict):
-    """Another turn has continued the session, because this one seemed to be dead; or the session was deleted. Nothing
-    was stored.
+    """The session was deleted, or another turn took it over because this turn appeared dead. Nothing was stored.
 
     Remedy:
-        Open the session again: it has what the other turn has added.
+        Open the session again. It contains what the other turn has added.
     """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:
-    """The end of a session's history, and where the rest is.
+    """The newest part of a session's history, and the location of the older segments.
 
     Attributes:
-        name: the session's.
-        turn: the one that may write.
-        changed_s: when it was written last, seconds since 1970.
-        first, end: the numbers of the values with the rest: from `first` to before `end`.
-        expires_s: when the oldest of these expires, seconds since 1970.
-        kept: bytes of the rest.
-        tail: the newest bytes of the history.
+        name: The name of the session.
+        turn: The turn that may write.
+        changed_s: The Unix time of the last write.
+        first, end: The segments are numbered from `first` up to, but not including, `end`.
+        expires_s: The Unix time at which the oldest segment expires.
+        kept: The total bytes of the segments.
+        tail: The newest bytes of the history.
     """
 
     name: str = ""
@@ -56,13 +55,13 @@ class Head:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionInfo:
-    """A stored session.
+    """A stored session, as `list_sessions` returns it.
 
     Attributes:
-        agent: the name of the agent that it belongs to.
-        name: its name.
-        size: bytes.
-        changed_s: when it was used last, seconds since 1970.
+        agent: The name of the agent that owns the session.
+        name: The name of the session.
+        size: The size of the history in bytes.
+        changed_s: The Unix time of the last use.
     """
 
     agent: str

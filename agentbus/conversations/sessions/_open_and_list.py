@@ -1,4 +1,7 @@
-"""Opens sessions, lists them and deletes them. They are in the bucket that each realm has for its agents' states."""
+"""Opens, lists, reads and deletes sessions, which are stored in the realm's bucket for agent state.
+
+Users choose session names freely, but keys have a small alphabet, so a key contains a hash of the name.
+"""
 
 from __future__ import annotations
 
@@ -24,24 +27,24 @@ from ._session import Session
 from ._turn_lease import turn
 
 LONGEST = 200
-"""Characters of a session's name."""
+"""Maximum characters of a session name."""
 PLACE = "sessions"
 """The token between the agent's name and the session's id."""
 
 
 BUCKET = "checkpoints"
-"""The bucket, in which agents may write the keys below their own name."""
+"""The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
 TIMEOUT_S = 15.0
-"""Seconds that the storage has for an operation: more than the election of a new leader takes."""
+"""Timeout of a storage operation. It is longer than a leader election takes."""
 LIMIT = 256 << 10
-"""The default size of a session, in bytes: about 64,000 tokens of English, half of what many models take."""
+"""The default size limit in bytes. It is about 64,000 tokens of English, half the context of many models."""
 LARGEST = 16 << 20
 """The largest limit, in bytes."""
 KEEP_S = 30 * 86400.0
-"""Seconds after which a session that nobody uses ends, unless it says otherwise: 30 days."""
+"""Default seconds after which an unused session expires."""
 ONCE_S = 3600.0
-"""Seconds after which a session without a name ends."""
+"""Seconds after which an unnamed session expires."""
 LONGEST_S = 100 * 365 * 86400.0
 NEVER = 1 << 62
 """A revision that no key has."""
@@ -51,34 +54,36 @@ NEVER = 1 << 62
 async def session(
     ctx: Context, name: str, *, limit: int | None = None, overflow: Overflow = "summarize", keep_s: float = KEEP_S
 ) -> AsyncGenerator[Session, None]:
-    """Continues a conversation of this agent, or begins it. Other turns of it wait until this one leaves the block.
+    """Open or create a conversation of this agent. Other turns of the session wait until this block ends.
 
     Args:
-        ctx: of the turn.
-        name: any text of up to 200 characters. Each agent has sessions of its own. Empty: a new conversation, which
-            ends after an hour.
-        limit: bytes of its history, up to 16 MiB. By default 256 KiB.
-        overflow: what happens at the limit, and when the model's context is full. ``"summarize"``: a summary replaces
-            the oldest turns. ``"drop_oldest"``: they are dropped. ``"refuse"``: `SessionFull` is raised.
-        keep_s: seconds after its last use at which the session ends.
+        ctx: The context of the turn.
+        name: Any string of up to 200 characters. Each agent has its own sessions. An empty name starts a new
+            conversation, which expires after an hour.
+        limit: The maximum bytes of the history, up to 16 MiB. The default is 256 KiB.
+        overflow: What happens when the limit is reached or the model's context is full. ``"summarize"`` replaces the
+            oldest turns with a summary, ``"drop_oldest"`` drops them, and ``"refuse"`` raises `SessionFull`.
+        keep_s: Seconds after its last use at which the session expires.
 
     Raises:
-        DeadlineExceeded: another turn of the session went on until the requester's deadline.
-        Unauthorized: the realm does not let agents keep sessions.
-        ConfigurationError: a name, limit or time that is not allowed.
-        CheckpointInvalid: what is stored is damaged, or of a later release.
-        StorageFailed: the storage did not answer.
+        DeadlineExceeded: Another turn held the session until the requester's deadline.
+        Unauthorized: The realm does not allow agents to store sessions.
+        ConfigurationError: The name, limit or time is invalid.
+        CheckpointInvalid: The stored data is damaged, or was written by a later release.
+        StorageFailed: The storage did not respond.
     """
     if not name:
         name, keep_s = f"{ctx.message_id} {ctx.rng.getrandbits(64):x}", ONCE_S
     name = check_session(name)
     limit = LIMIT if limit is None else limit
     if not 1 <= limit <= LARGEST:
-        raise ConfigurationError(f"limit={limit}: a session has 1 to {LARGEST} bytes")
+        raise ConfigurationError(f"limit={limit} is invalid. Use 1 to {LARGEST} bytes")
     if overflow not in get_args(Overflow):
-        raise ConfigurationError(f"overflow={overflow!r}: write one of {', '.join(map(repr, get_args(Overflow)))}")
+        raise ConfigurationError(
+            f"overflow={overflow!r} is invalid. Use one of {', '.join(map(repr, get_args(Overflow)))}"
+        )
     if not 1.0 <= keep_s <= LONGEST_S:
-        raise ConfigurationError(f"keep_s={keep_s}: write seconds, from 1 to {LONGEST_S:.0f}")
+        raise ConfigurationError(f"keep_s={keep_s} is invalid. Use 1 to {LONGEST_S:.0f} seconds")
     bucket, key = await _opened(ctx), key_of(ctx.me, name)
     async with turn(ctx, bucket, f"{key}.turn", name) as me:
         archive = Archive(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
@@ -91,7 +96,7 @@ async def session(
 
 
 async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> tuple[SessionInfo, ...]:
-    """The sessions of an agent, or of all agents, the one that was used last first. Raises `StorageFailed`."""
+    """Return the sessions of one agent or of all agents, most recently used first. Raises `StorageFailed`."""
     bucket = await _bucket(transport, realm)
     found: list[SessionInfo] = []
     for entry in await bucket.entries(f"{agent}.{PLACE}.*"):
@@ -102,11 +107,11 @@ async def list_sessions(transport: Transport, realm: str, agent: str = "*") -> t
 
 
 async def read_session(transport: Transport, realm: str, agent: str, name: str) -> Sequence[Said] | None:
-    """What was said in a session, the oldest first; None if there is none. A turn that uses it goes on.
+    """Return the messages of a session, oldest first, or None if it does not exist. A running turn is not disturbed.
 
     Raises:
-        CheckpointInvalid: what is stored is damaged, or of a later release.
-        StorageFailed: the storage did not answer.
+        CheckpointInvalid: The stored data is damaged, or was written by a later release.
+        StorageFailed: The storage did not respond.
     """
     bucket, key, what = await _bucket(transport, realm), key_of(agent, check_session(name)), f"session {name!r}"
     while (entry := await bucket.get(key)) is not None:
@@ -117,17 +122,17 @@ async def read_session(transport: Transport, realm: str, agent: str, name: str) 
             now = await bucket.get(key)
             if now is not None and now.revision == entry.revision:
                 raise
-            continue  # a turn has just written it anew
+            continue  # a turn has just rewritten the history
         return decode(b"".join([*rest, head.tail]), what)
     return None
 
 
 async def delete_session(transport: Transport, realm: str, agent: str, name: str) -> bool:
-    """Deletes a session and its attachments; returns whether there was one. A turn that uses it gets `SessionLost`.
+    """Delete a session and its attachments, and return whether it existed. A running turn gets `SessionLost`.
 
     Raises:
-        Unauthorized: only nodes that are enrolled for the agent's name may do that.
-        StorageFailed: the storage did not answer.
+        Unauthorized: This node is not enrolled for the agent's name.
+        StorageFailed: The storage did not respond.
     """
     bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))
     while (entry := await bucket.get(key)) is not None:
@@ -145,7 +150,7 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
 
 
 class _Opened(dict[str, Bucket]):
-    """The bucket, for each agent of a node that may write there."""
+    """Caches the bucket for each agent of a node whose write permission has been checked."""
 
     def __init__(self, _: Bus) -> None:
         super().__init__()
@@ -157,12 +162,12 @@ async def _opened(ctx: Context) -> Bucket:
         bucket = await _bucket(ctx.transport, ctx.realm)
         try:
             await bucket.update(f"{ctx.me}.{PLACE}", b"", NEVER)
-        except Conflict:  # so it may write
+        except Conflict:  # a conflict proves that the write was permitted
             pass
         except Unauthorized as error:
             raise Unauthorized(
-                f"node {ctx.node!r} may not keep sessions of the agent {ctx.me!r}: let agents write the keys below"
-                f" their own names, by `agentbus realm change DIR --bucket {BUCKET}`"
+                f"node {ctx.node!r} may not keep sessions of the agent {ctx.me!r}. Let agents write the keys "
+                f"under their own names with `agentbus realm change DIR --bucket {BUCKET}`"
             ) from error
         await watch_removals(ctx, bucket)
         opened[ctx.me] = bucket
@@ -174,22 +179,22 @@ async def _bucket(transport: Transport, realm: str) -> Bucket:
 
 
 def check_session(name: str) -> str:
-    """The name with its accents in one form (NFC): systems write the same letter differently.
+    """Return the name in Unicode form NFC, because systems encode accented letters differently.
 
     Raises:
-        SubjectError: it is empty, has more than `LONGEST` characters, or half a character.
+        SubjectError: The name is empty, has more than `LONGEST` characters, or contains a lone surrogate.
     """
     check_text(name, "session")
     name = normalize("NFC", name)
     if not 1 <= len(name) <= LONGEST:
-        raise SubjectError(f"session {name[:40]!r} has {len(name)} characters: a session's name has 1 to {LONGEST}")
+        raise SubjectError(f"session {name[:40]!r} has {len(name)} characters. Use a name of 1 to {LONGEST} characters")
     try:
         name.encode()
     except UnicodeEncodeError:
-        raise SubjectError(f"session {name!r} is not valid Unicode: it has half a character") from None
+        raise SubjectError(f"session {name!r} is not valid Unicode, because it contains a lone surrogate") from None
     return name
 
 
 def key_of(agent: str, name: str) -> str:
-    """The key of an agent's session, by its name as `check_session` returns it. Different names have different keys."""
+    """Return the key of an agent's session. `name` must come from `check_session`."""
     return f"{agent}.{PLACE}.{sha256(name.encode()).hexdigest()[:40]}"

@@ -1,4 +1,4 @@
-"""A session as a turn uses it: what was said, and a way to add to it within a limit."""
+"""`Session`, through which a turn reads the history and appends to it within a size limit."""
 
 from __future__ import annotations
 
@@ -24,18 +24,23 @@ WAIT_S = 10.0
 
 
 class OpenTurns:
-    """The turns of one session that have begun and not ended."""
+    """Tracks the unfinished turns of a session, and ends those that their readers have abandoned.
+
+    A turn is an asynchronous generator, and it stores its last messages when it is closed. ``async for`` does not close
+    a generator after a ``break`` or an error. The event loop closes it later, possibly after the next turn has started
+    or the session has been released. Both of those therefore wait here.
+    """
 
     def __init__(self) -> None:
         self._open: dict[ref[AsyncGenerator[Any, None]], asyncio.Event] = {}
 
     async def begin(self, turn: ref[AsyncGenerator[Any, None]]) -> None:
-        """Notes a turn, after those that nobody refers to any more have ended."""
+        """Wait until the abandoned turns have ended, and register a new turn."""
         await self._abandoned()
         self._open[turn] = asyncio.Event()
 
     def end(self, turn: ref[AsyncGenerator[Any, None]]) -> None:
-        """The turn has stored all that it will store."""
+        """Record that the turn has stored its last messages."""
         self._open.pop(turn).set()
 
     async def close(self) -> None:
@@ -59,30 +64,26 @@ ASKED = "Summarize our conversation so far."
 FRAMING = 48
 """Bytes that a stored message has besides its text."""
 SUMMARY_S = 60.0
-"""Seconds that a summary may take."""
+"""Timeout for writing a summary."""
 
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """What was said, and its bytes."""
+    """The stored messages and their size in bytes."""
 
     said: tuple[Said, ...] = ()
     size: int = 0
 
 
 class Session:
-    """A conversation that an agent remembers.
-
-    Args:
-        ctx: of the turn.
-        name: the session's.
-        archive: where it is kept.
-        limit: its bytes, at most.
-        overflow: what happens when it reaches the limit, or the model's context.
+    """The stored history of one conversation. Open it with ``ctx.session(name)``.
 
     Attributes:
-        summarize: writes the summaries for `overflow="summarize"`. None: the oldest turns are dropped.
-        attachments: holds its images.
+        name: The name of the session.
+        overflow: What happens when the history reaches its size limit or fills the model's context.
+        summarize: The function that writes summaries for `overflow="summarize"`. If it is None, the oldest turns are
+            dropped.
+        attachments: Holds the images of the session.
     """
 
     def __init__(self, ctx: Context, name: str, archive: Archive, *, limit: int, overflow: Overflow) -> None:
@@ -96,19 +97,20 @@ class Session:
         self.turns = OpenTurns()
         self._state = _State()
         self._adding = asyncio.Lock()
-        self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # a write that was not answered
+        self._unsure: tuple[tuple[Said, ...] | None, _State] | None = None  # an unacknowledged write
 
     @property
     def said(self) -> Sequence[Said]:
-        """All messages that are kept, the oldest first. Each tool call is followed by its result, save the last."""
+        """The stored messages, oldest first. Each tool call has a result, except in the last round."""
         return self._state.said
 
     async def restore(self) -> None:
-        """Reads what was said, and answers the calls at its end that got no result, as their turn has died; but not for
-        a durable turn, which goes on.
+        """Load the history, and add placeholder results for the calls that a dead turn left open.
+
+        A durable turn adds no placeholders, because it continues those calls.
 
         Raises:
-            CheckpointInvalid: the stored bytes are damaged, or of a later release.
+            CheckpointInvalid: The stored data is damaged, or was written by a later release.
         """
         data = await self._archive.begin()
         self._state = _State(decode(data, f"session {self.name!r}"), len(data))
@@ -120,14 +122,16 @@ class Session:
             await self._store((), self._with(missing), self._archive.add(encode(missing)))
 
     async def add(self, *said: Said) -> None:
-        """Stores messages, all or none, and returns when they are stored. If a call before them has no result, one is
-        added that says so. After `StorageFailed` or a cancellation, repeat the call: nothing is stored twice.
+        """Store messages atomically, and return when they are stored.
+
+        If an earlier tool call has no result, a placeholder result is added. After `StorageFailed` or a cancellation
+        you can repeat the call, and nothing is stored twice.
 
         Raises:
-            SessionFull: they do not fit. Nothing was stored.
-            SessionLost: another turn has continued the session. Nothing was stored.
-            StorageFailed: the storage did not answer in time. They may be stored.
-            ConfigurationError: a tool's result without its call.
+            SessionFull: The messages do not fit. Nothing was stored.
+            SessionLost: Another turn has continued the session. Nothing was stored.
+            StorageFailed: The storage did not respond in time. The messages may have been stored.
+            ConfigurationError: A tool result has no matching call.
         """
         async with self._adding:
             if self._unsure is not None and await self._was_stored(said):
@@ -159,7 +163,7 @@ class Session:
             await self.attachments.remove(image for each in old for image in each.images if image not in kept)
 
     def _continues(self, history: Sequence[Said]) -> bool:
-        """Whether a history begins with the very messages that are stored."""
+        """Return whether a history starts with the identical message objects that are stored."""
         return len(history) >= len(self._state.said) and all(map(is_, self._state.said, history))
 
     def _with(self, new: tuple[Said, ...]) -> _State:
@@ -171,7 +175,7 @@ class Session:
         self._state, self._unsure = state, None
 
     async def _was_stored(self, said: tuple[Said, ...]) -> bool:
-        """Finds out whether the last messages were stored, and whether these are the same."""
+        """Resolve the unacknowledged write, and return whether it stored exactly these messages."""
         assert self._unsure is not None
         before, state = self._unsure
         stored = await self._archive.settle()
@@ -183,7 +187,7 @@ class Session:
     # -- the limit -------------------------------------------------------------------------------------------------
 
     def room(self, coming: Sequence[Said]) -> int:
-        """Bytes that an answer, or the results of a round of tools, may have after the messages that are `coming`.
+        """Return the maximum bytes of an answer, or of a round of tool results, after the messages in `coming`.
 
         A quarter of the limit stays free, so that the next question does not displace the answer at once.
         """
@@ -209,24 +213,26 @@ class Session:
         if size <= self._limit:
             return history
         if self.overflow == "refuse":
-            raise self._full(size, "and it refuses what is beyond: use overflow='summarize' or 'drop_oldest'")
+            raise self._full(size, "and it does not drop messages. Use overflow='summarize' or 'drop_oldest'")
         sizes = [len(encode([each])) for each in history]
         gone = oldest(history, sizes, self._limit // 2)
         size = sum(sizes) - sum(sizes[position] for position in gone)
         if size > self._limit:
-            raise self._full(size, "of which nothing can be left out: use shorter messages")
+            raise self._full(size, "and no message can be dropped. Use shorter messages")
         return await self.without(history, gone, self._limit - size)
 
     async def without(self, history: Sequence[Said], gone: Collection[int], room: int) -> tuple[Said, ...]:
-        """The history without the messages at some positions. If `overflow` asks for a summary, and the summary fits
-        into `room` bytes, it takes their place. Stores nothing."""
+        """Return the history without the messages at the positions in `gone`. This stores nothing.
+
+        If `overflow` asks for a summary, and the summary fits into `room` bytes, it replaces those messages.
+        """
         rest = [each for position, each in enumerate(history) if position not in gone]
         summary = await self._summary([history[position] for position in sorted(gone)], room)
         first = next((at for at, each in enumerate(rest) if each.role != "system"), len(rest))
         return (*rest[:first], *summary, *rest[first:])
 
     async def _summary(self, gone: Sequence[Said], room: int) -> tuple[Said, ...]:
-        """A turn with a summary of these messages; nothing if they are dropped without one."""
+        """Return a question and answer that summarize these messages, or nothing if no summary is made."""
         if self.overflow != "summarize":
             return ()
         reason = "no function for summaries is set"

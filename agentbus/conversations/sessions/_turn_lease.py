@@ -1,4 +1,4 @@
-"""One turn of a session at a time, on whatever node: a lease."""
+"""A lease that lets only one turn use a session at a time, across all nodes."""
 
 from __future__ import annotations
 
@@ -14,20 +14,17 @@ from ._history_store import FORGOTTEN_S
 
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)
 WAIT_S = 300.0
-"""Seconds that a turn waits for another one, where no requester sets a deadline."""
+"""Seconds that a turn waits for another turn, if the request has no deadline."""
 ANSWER_S = 0.2
-"""Seconds before the requester's deadline at which the waiting ends, so that the error reaches the requester."""
+"""Waiting ends this many seconds before the deadline, so that the error still reaches the requester."""
 
 
 @asynccontextmanager
 async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[str, None]:
-    """Waits until no other turn has the session; then it has this one, until the end of the block.
-
-    Returns:
-        A name of this turn, different from those of all others.
+    """Hold the session's lease for the duration of the block, and yield a unique id for this turn.
 
     Raises:
-        DeadlineExceeded: another one still had it at the deadline of the request.
+        DeadlineExceeded: Another turn still held the lease at the deadline of the request.
     """
     me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x}", epoch=ctx.epoch, node=ctx.node)
     left_s = ctx.deadline_s
@@ -45,8 +42,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
 
 
 class _Store:
-    """The store of one lease. A lease that was given back is an empty value that expires: so it takes one write, and
-    leaves nothing for ever."""
+    """Stores a released lease as an empty value with a TTL, which takes one write and leaves nothing behind."""
 
     def __init__(self, bucket: Bucket) -> None:
         self._bucket = bucket

@@ -1,7 +1,7 @@
-"""Language models that several nodes share: one hosts the model, and others ask it by its name.
+"""Shares a language model between nodes. One node hosts the model, and other nodes call it by name.
 
-* `HostedModel`: the behaviors by which a model answers other agents
-* `SharedModel`: such a model, as a turn of another agent asks it
+* `HostedModel` has the handlers with which a model answers other agents.
+* `SharedModel` calls such a model from a turn of another agent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A model that another agent hosts, as a turn asks it."""
+"""Calls a model that another agent hosts."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
 PATIENCE_S = 30.0
 """Seconds for which a durable turn waits for a node that hosts the model, if there is none."""
 PAUSE_S = 0.5
-"""Seconds between two attempts to reach one."""
+"""Seconds between attempts to reach a host."""
 
 
 @dataclass(frozen=True, slots=True)
 class SharedModel:
-    """A model in one turn.
+    """A `Provider` that sends the model calls of one turn to the agent that hosts the model.
 
     Attributes:
-        ctx: of the turn.
-        to: the name of the agent that is the model.
-        session: the session's name.
-        longest: tokens of the longest answer; 0: the model's own limit.
-        options: what the asker chooses.
-        window: the context for which the asker shortens the history.
+        ctx: The context of the turn.
+        to: The name of the agent that hosts the model.
+        session: The name of the session.
+        longest: The maximum tokens of an answer, or 0 for the model's own limit.
+        options: The caller's options.
+        window: The context window for which the caller shortens the history.
     """
 
     ctx: Context
@@ -44,13 +44,13 @@ class SharedModel:
     async def chat(
         self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
     ) -> AsyncGenerator[Heard | None, None]:
-        """See `Provider`. In a durable turn, the answer is kept: a process that continues the turn gets the same one.
+        """See `Provider`. The host stores the answer of a durable turn, so a resumed turn gets the same answer.
 
         Raises:
-            ModelFailed: there is no whole answer; the type says why.
-            NoResponders: no node hosts the model.
-            DeadlineExceeded: the process that has the question is lost, or the time of the turn's own request is over.
-            BudgetExceeded, HandlerFailed: so the model's node has answered.
+            ModelFailed: There is no complete answer. The subclass gives the reason.
+            NoResponders: No node hosts the model.
+            DeadlineExceeded: The host's process was lost, or the deadline of the turn's own request has passed.
+            BudgetExceeded, HandlerFailed: The host replied with this error.
         """
         longest, turn = longest or self.longest, self.ctx.message_id
         question = encode_question(
@@ -74,7 +74,7 @@ class SharedModel:
                 yield piece
 
     async def _once(self, question: AskModelOnce) -> AsyncGenerator[ModelPiece, None]:
-        """The whole answer, even if the node dies that gives it: another one that hosts the model goes on with it."""
+        """Stream the complete answer. If the host dies, another host of the model continues the answer."""
         got, alone_s = 0, self.ctx.now()
         while True:
             number, begun_s = 0, self.ctx.now()
@@ -82,7 +82,7 @@ class SharedModel:
                 async with aclosing(self._now(question)) as pieces:
                     async for piece in pieces:
                         number += 1
-                        if number > got:  # else it came before
+                        if number > got:  # skip the pieces that were already yielded
                             yield piece
                 return
             except TurnInterrupted:  # the stream has waited for another host already

@@ -1,4 +1,4 @@
-"""Questions to models, and the pieces of their answers, as messages. What comes from others is not trusted."""
+"""Encodes the questions to a shared model and the pieces of its answers. Received messages are not trusted."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def encode_question(
     options: Options = DEFAULTS,
     context: int = 0,
 ) -> AskModel:
-    """A question as it travels. `context`: the tokens for which the history was shortened."""
+    """Encode a question. `context` is the number of tokens for which the history was shortened."""
     valid = [replace(each, text=_valid(each.text)) for each in said]
     tools = [
         OfferedTool(name=offer.name, description=_valid(offer.description), schema=json.dumps(offer.schema))
@@ -54,7 +54,7 @@ def encode_question(
 
 
 def decode_options(asked: AskModel) -> Options:
-    """What the asker has chosen. Raises `SchemaMismatch`, also for settings that would defeat budgets."""
+    """Decode the caller's options. Raises `SchemaMismatch`, also for settings that would defeat budgets."""
     chosen = asked.options
     try:
         settings = check_settings(json.loads(chosen.settings or "{}"))
@@ -65,7 +65,7 @@ def decode_options(asked: AskModel) -> Options:
 
 
 def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
-    """What was said, and the tools. Raises `SchemaMismatch`: a tool's arguments have no schema."""
+    """Decode the history and the tools. Raises `SchemaMismatch` if a tool has no valid schema."""
     offers: list[Offer] = []
     for tool in asked.tools:
         try:
@@ -73,13 +73,13 @@ def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
         except (ValueError, RecursionError):
             schema = None
         if not isinstance(schema, dict):
-            raise SchemaMismatch(f"tool {tool.name!r}: its schema is no object in JSON")
+            raise SchemaMismatch(f"tool {tool.name!r}: its schema is not a JSON object")
         offers.append(Offer(tool.name, tool.description, cast("dict[str, Any]", schema)))
     return histories.decode(asked.history.SerializeToString(), "the question"), offers
 
 
 def encode(piece: Heard | None) -> ModelPiece:
-    """A piece of an answer; None: the answer begins anew."""
+    """Encode a piece of an answer. None means that the answer restarts."""
     match piece:
         case None:
             return ModelPiece(again=True)
@@ -97,7 +97,7 @@ def encode(piece: Heard | None) -> ModelPiece:
 
 
 def decode(piece: ModelPiece) -> Heard | None:
-    """The piece; None: the answer begins anew."""
+    """Decode a piece of an answer. None means that the answer restarts."""
     match piece.WhichOneof("kind"):
         case "call":
             return Call(piece.call.id, piece.call.name, piece.call.arguments)
@@ -114,5 +114,5 @@ def decode(piece: ModelPiece) -> Heard | None:
 
 
 def _valid(text: str) -> str:
-    """The text without halves of characters, which no message takes."""
+    """Replace lone surrogates, which protobuf strings cannot contain."""
     return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")

@@ -1,4 +1,4 @@
-"""A model as an agent: it answers those that ask it by its name."""
+"""The agent that hosts a shared model."""
 
 from __future__ import annotations
 
@@ -21,22 +21,24 @@ from .._durable_steps import answered
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode_options, decode_question, encode
 
 AT_ONCE = 256
-"""Questions that are answered at the same time, of each kind. `rate=` of the model sets its pace."""
+"""Maximum concurrent questions per handler. The model's `rate=` limits the request rate."""
 
 
 def _of_the_asker(handler: Handler) -> Handler:
-    """Nobody gets the answers of others, or gives them another question."""
+    """Middleware that keeps a caller from reading or replacing the durable question of another caller."""
 
     async def checked(asked: AskModelOnce, ctx: Context) -> Message | None:
         if not asked.id.startswith(f"{ctx.sender}:"):
-            raise Unauthorized(f"a question to a model has the id {asked.id!r}: it has to begin with the asker's name")
+            raise Unauthorized(
+                f"a question to a model has the id {asked.id!r}. The id must start with the caller's name"
+            )
         return await handler(asked, ctx)
 
     return checked
 
 
 class HostedModel(Agent):
-    """Answers questions of other agents, of each durable turn once."""
+    """Answers the questions of other agents. A question from a durable turn is answered only once."""
 
     settings: dict[str, Any]
     context: int
@@ -44,7 +46,7 @@ class HostedModel(Agent):
 
     @abstractmethod
     def _answering(self, ctx: Context, *, session: str, turn: str, options: Options = DEFAULTS) -> Provider:
-        """The model, for a question that was asked in this session and turn."""
+        """Return the provider for a question from this session and turn."""
 
     @rpc(AskModel, ModelPiece, concurrency=AT_ONCE)
     async def _answer(self, asked: AskModel, ctx: Context) -> AsyncIterator[ModelPiece]:
@@ -72,7 +74,7 @@ class HostedModel(Agent):
                     yield encode(piece)
 
     def _check_size(self, said: Sequence[Said], offers: Sequence[Offer], assumed: int) -> None:
-        """Refuses a long history as a server would, so that the asker learns this model's context and shortens it."""
+        """Refuse a long history as a server would, so that the caller learns the context size and shortens it."""
         scale, size = Scale.of(said), request_size(said, offers)
         can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in said)
         room = Window(self.context, self.longest).room(scale)

@@ -1,8 +1,8 @@
-"""Tools: what a language model may call.
+"""Tools are the functions that a language model may call.
 
-* `tool` marks a method of an agent. Its own models call it, and models of other agents on the bus.
-* `find` and `wanted` look for the tools of other agents.
-* `toolbox` makes the tools of one turn of functions, methods, and what `wanted` says.
+* `tool` marks a method of an agent. The agent's own models and the models of other agents can call it.
+* `find` and `wanted` search for the tools of other agents.
+* `toolbox` builds the tools of one turn from functions, methods and the results of `wanted`.
 """
 
 from ._decorator import tool

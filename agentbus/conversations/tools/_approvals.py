@@ -1,4 +1,4 @@
-"""Calls of tools that wait for a person, and how their turn learns of it."""
+"""Holds tool calls until a person approves them, and reports the wait to the calling turn."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from ._results import whole_text_of, worded
 from ._waiting import report_to, waiting
 
 MAX_BYTES = 256 * 1024
-"""Of the arguments that a person is to approve: they have to be shown whole."""
+"""Maximum size of the arguments of a call that needs approval. They must be shown in full."""
 
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """What the calls of a tool need.
+    """The approval that the calls of a tool require.
 
     Attributes:
-        name: of the approval.
-        when: returns whether a call needs it, by its arguments; None: each does.
+        name: The name of the approval.
+        when: Decides from the arguments whether a call needs approval. If it is None, every call does.
     """
 
     name: str
@@ -38,11 +38,11 @@ class Approval:
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """Who calls a tool.
+    """The turn that calls a tool.
 
     Attributes:
-        session: where its model talks; empty if nobody can make the call again there.
-        tell: takes the name of each approval that a person is asked for.
+        session: The name of its session, or an empty string if the call cannot be repeated there.
+        tell: Called with the name of each approval that is requested.
     """
 
     session: str
@@ -53,9 +53,11 @@ TURN: ContextVar[Turn | None] = ContextVar("the turn that calls a tool", default
 
 
 def lasting(session: str, ctx: Context) -> str:
-    """The name of a session for `together`, by which a call that is made again is known. One without a name of its own
-    has that of its first message in a durable turn, with which another process may go on; and else none: nobody can go
-    on with it."""
+    """Return the session name for `together`, by which a repeated call is recognized.
+
+    An unnamed session in a durable turn uses the id of its first message, because another process may continue the
+    turn. Any other unnamed session cannot be continued, and gets an empty name.
+    """
     own = f"{ctx.message_id} "
     if not session.startswith(own) or own == " ":
         return session
@@ -63,13 +65,12 @@ def lasting(session: str, ctx: Context) -> str:
 
 
 def _lasts(ctx: Context) -> bool:
-    """Whether the work goes on after a restart: a durable turn, or what an agent does by itself."""
+    """Return whether the work resumes after a restart, as a durable turn or an agent's own task does."""
     return isinstance(ctx, TurnContext) or not ctx.message_id
 
 
 async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> AsyncGenerator[str | list[str], None]:
-    """Runs the calls of a turn at the same time. Yields the name of each approval that a person is asked for meanwhile,
-    and then the list of their results."""
+    """Run the tool calls of a turn concurrently. Yield the name of each requested approval, then the list of results."""
     asked: asyncio.Queue[str | None] = asyncio.Queue()
 
     async def run() -> list[str]:
@@ -91,14 +92,14 @@ async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> A
 
 
 async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], ctx: Context) -> None:
-    """Returns when the call may run: people have agreed, or need not be asked.
+    """Wait until the call is approved, or return at once if it needs no approval.
 
     Raises:
-        Refused: a person has said no.
-        DeadlineExceeded: nobody has answered in time.
-        Busy: too many calls wait, or the desk is closed.
-        ConfigurationError: see `desk_for`.
-        PayloadTooLarge, ValueError: nobody could read the arguments.
+        Refused: A person denied the call.
+        DeadlineExceeded: Nobody answered in time.
+        Busy: Too many calls are waiting, or the approvals agent has stopped.
+        ConfigurationError: See `desk_for`.
+        PayloadTooLarge, ValueError: The arguments cannot be shown to a person.
     """
     if not asks_for(approval.when, SimpleNamespace(**arguments), ctx.log.bind(tool=tool)):
         return
@@ -115,18 +116,18 @@ async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], 
 
 
 def desk_for(approval: Approval, tool: str, ctx: Context) -> ApprovalDesk:
-    """The agent that asks people. Raises `ConfigurationError` if the node has none."""
+    """Return the node's approvals agent. Raises `ConfigurationError` if the node has none."""
     desk = ctx._host.approvals  # pyright: ignore[reportPrivateUsage]
     if desk is None:
         raise ConfigurationError(
-            f"tool {tool!r} needs a person's approval ({approval.name}), and node {ctx.node!r} has no desk to ask at: "
-            "add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
+            f"tool {tool!r} needs a person's approval ({approval.name}), but node {ctx.node!r} has no approvals "
+            "agent. Add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
         )
     return desk
 
 
 def _shown(origin: str, arguments: Mapping[str, Any]) -> bytes:
-    """What the person sees, as a `ToolApproval`: each argument by itself, as protobuf keeps no order in a map."""
+    """Encode the `ToolApproval` to show. Each argument is encoded separately, because protobuf maps have no order."""
     each = (ToolApproval(arguments={name: whole_text_of(value)}) for name, value in arguments.items())
     return b"".join(part.SerializeToString() for part in (ToolApproval(origin=origin), *each))
 
@@ -163,7 +164,7 @@ async def _ask(desk: ApprovalDesk, question: Question, asked: Callable[[], objec
 
 
 def discreet(approval: Approval) -> Approval:
-    """The same approval. If its `when` fails, the error has no text: it is logged."""
+    """Return the rule with the text of errors from `when` removed, because these errors are logged."""
     when = approval.when
     return approval if when is None else replace(approval, when=_quiet(when))
 

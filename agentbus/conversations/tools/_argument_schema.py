@@ -1,5 +1,7 @@
-"""The arguments of a tool: their JSON Schema, made of the function's signature, and the check of what a model wrote.
-Pure."""
+"""Derives the JSON Schema of a tool's arguments from its signature, and validates the model's arguments. Pure.
+
+Arguments may be protobuf messages, which are described by their descriptors and parsed from JSON.
+"""
 
 from __future__ import annotations
 
@@ -46,15 +48,15 @@ _KNOWN: dict[str, dict[str, Any]] = {
 
 
 MOST = 5
-"""Mistakes that a model is told of at once."""
+"""Maximum number of validation errors that are reported to the model at once."""
 
 
 class WrongArguments(Exception):
-    """A model's mistake. The text is for the model."""
+    """The model wrote invalid arguments. The message is meant for the model."""
 
 
 class _Schema(GenerateJsonSchema):
-    """Without titles, which say nothing that the names don't, and cost tokens."""
+    """Generates schemas without titles, which only repeat the names and cost tokens."""
 
     ignored_warning_kinds = {*GenerateJsonSchema.ignored_warning_kinds, "non-serializable-default"}  # noqa: RUF012
 
@@ -63,21 +65,21 @@ class _Schema(GenerateJsonSchema):
 
 
 class Arguments:
-    """What a function takes from a model.
+    """Describes and validates the arguments that a function takes from a model.
 
     Args:
-        function: an annotated function.
-        method: whether its first argument is `self`.
-        described: what is said of the arguments, by name.
-        names: what the annotations may name beside the function's globals.
+        function: An annotated function.
+        method: Whether its first argument is `self`.
+        described: The description of each argument, by name.
+        names: Names that the annotations may use in addition to the function's globals.
 
     Attributes:
-        schema: of the arguments, an object in JSON Schema.
-        context: the name of the argument that takes the `Context`; empty for none.
-        defaults: the values that Python gives to the arguments that a model leaves out, by name.
+        schema: The JSON Schema of the arguments object.
+        context: The name of the `Context` argument, or an empty string if there is none.
+        defaults: The Python default of each optional argument, by name.
 
     Raises:
-        DefinitionError: a model can't give such arguments; the text says what to write.
+        DefinitionError: A model cannot supply these arguments. The message explains what to change.
     """
 
     def __init__(
@@ -92,7 +94,7 @@ class Arguments:
         self.context = ""
         self.defaults: dict[str, Any] = {}
         fields: dict[str, Any] = {}
-        self._names: dict[str, str] = {}  # by field: pydantic refuses some names
+        self._names: dict[str, str] = {}  # field name to argument name, because pydantic refuses some names
         parameters = list(inspect.signature(function).parameters.values())[1 if method else 0 :]
         for parameter in parameters:
             kind = self._kind(function, parameter, names or {})
@@ -116,9 +118,14 @@ class Arguments:
         """The annotation of a parameter, resolved."""
         name, given = parameter.name, parameter.annotation
         if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
-            raise self._wrong(f"{parameter}: a model names each argument: write `{name}: list[str]`, say")
+            raise self._wrong(
+                f"{parameter} is not supported, because a model passes each argument by name. Write, for example, "
+                f"`{name}: list[str]`"
+            )
         if given is parameter.empty:
-            raise self._wrong(f"{name!r} has no type: write `{name}: str`, say, or `{name}: Context` for the context")
+            raise self._wrong(
+                f"{name!r} has no type. Write, for example, `{name}: str`, or `{name}: Context` for the context"
+            )
         if isinstance(given, str) and given.strip("\"'").rpartition(".")[2] == "Context":
             return Context  # often imported for type checkers alone
         inner = inspect.unwrap(function)
@@ -127,7 +134,7 @@ class Arguments:
             return get_type_hints(holder, getattr(inner, "__globals__", {}), dict(names), include_extras=True)[name]
         except Exception as error:
             raise self._wrong(
-                f"{name}: {given}: {error}: define or import it above, outside of TYPE_CHECKING"
+                f"{name}: {given}: {error}. Define or import it above, outside of TYPE_CHECKING"
             ) from None
 
     def _made(self, fields: Mapping[str, Any]) -> tuple[type[BaseModel], dict[str, Any]]:
@@ -137,7 +144,7 @@ class Arguments:
             schema = model.model_json_schema(schema_generator=_Schema)
         except (PydanticUserError, TypeError) as error:
             why = str(error).partition("\n")[0]
-            raise self._wrong(f"{why}: use types that JSON has, dataclasses or messages") from None
+            raise self._wrong(f"{why}. Use JSON types, dataclasses or messages") from None
         schema.pop("title", None)
         return model, schema
 
@@ -165,7 +172,7 @@ class Arguments:
 
     @property
     def usage(self) -> str:
-        """How the arguments are written."""
+        """The instructions for the model on how to write the arguments."""
         kinds: dict[str, Any] = self.schema.get("properties", {})
         if not kinds:
             return "Write {}: it takes no arguments."
@@ -189,7 +196,7 @@ class Arguments:
 
 
 def _brief(kind: dict[str, Any]) -> str:
-    """A type in a word, or its schema."""
+    """Describe a type in a few words."""
     if "enum" in kind:
         return " or ".join(map(json.dumps, kind["enum"]))
     return kind["type"] if kind.get("type") in ("string", "integer", "number", "boolean", "array") else _rest(kind)
@@ -202,7 +209,7 @@ def _rest(kind: dict[str, Any]) -> str:
 
 
 class _Shape:
-    """Tells pydantic how a message is read and described."""
+    """A pydantic annotation that parses and describes a protobuf message."""
 
     def __init__(self, kind: type[Message]) -> None:
         self._kind = kind
@@ -237,8 +244,7 @@ def _has_message(annotation: Any) -> bool:
 
 
 def schema_of(descriptor: Any, above: tuple[str, ...] = ()) -> dict[str, Any]:
-    """The JSON Schema of a message. `above`: the types that it is part of; one that contains itself is described
-    once."""
+    """Return the JSON Schema of a message. `above` lists the enclosing types, so that recursion ends."""
     name = descriptor.full_name
     if name.startswith("google.protobuf."):
         return dict(_KNOWN.get(name, {}))

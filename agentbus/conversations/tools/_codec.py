@@ -13,20 +13,19 @@ from .._chat_values import Offer
 __all__ = ["CallTool", "FindTools", "FoundTools", "ToolApproval", "ToolResult", "decode", "encode"]
 
 NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
-"""The names that models' servers take."""
+"""The tool names that model servers accept."""
 LONGEST_S = 86_400.0
-"""Seconds that another agent's tool may take, whatever it says."""
+"""Upper bound for the timeout that another agent's tool declares."""
 
 
 def encode(offer: Offer, timeout_s: float) -> OfferedTool:
-    """A tool as other agents learn of it; `timeout_s`: how long a call may take."""
+    """Encode a tool and its timeout for other agents."""
     schema = json.dumps(offer.schema, ensure_ascii=False)
     return OfferedTool(name=offer.name, description=offer.description, schema=schema, timeout_s=timeout_s)
 
 
 def decode(found: FoundTools) -> Iterator[tuple[Offer, float]]:
-    """The tools that an agent offers, with the seconds that a call may take. Leaves out those that no model can
-    call."""
+    """Yield the offered tools with their timeouts, and skip the tools that no model can call."""
     for tool in found.tools:
         try:
             schema: Any = json.loads(tool.schema)

@@ -1,4 +1,4 @@
-"""`@tool`: marks what a language model may call."""
+"""The `@tool` decorator, and the handlers with which other agents find and call an agent's tools."""
 
 from __future__ import annotations
 
@@ -48,28 +48,30 @@ def tool(
     approval: str = "",
     when: Callable[[Any], object] | None = None,
 ) -> Any:
-    """Marks a method that language models may call: those of its own agent, by ``tools=[self.name]``, and those of
-    other agents, which find it on the bus. It stays a method.
+    """Mark a method as a tool that language models may call.
 
-    Its docstring tells the model what it does, and what its arguments are, in Google, NumPy or Sphinx style. The model
-    gives all arguments except for one of the type `Context`. The limits and defaults of pydantic's ``Field`` apply to
-    calls by models. The method returns text, or anything that JSON can say: numbers, dataclasses, messages. A method
-    that is not async runs in a thread. Nothing can interrupt it there: it goes on when its time is over. Up to 64 calls
-    by other agents run at once.
+    The agent's own models get the tool with ``tools=[self.name]``, and other agents find it on the bus. It remains an
+    ordinary method.
+
+    The docstring, in Google, NumPy or Sphinx style, describes the tool and its arguments to the model. The model
+    supplies all arguments except one of type `Context`. The limits and defaults of pydantic's ``Field`` apply to calls
+    by models. The method returns a string, or anything that converts to JSON, such as numbers, dataclasses and
+    messages. A synchronous method runs in a thread, where it cannot be interrupted and continues after its timeout. Up
+    to 64 calls from other agents run at once.
 
     Args:
-        function: the method, where the decorator is written without brackets.
-        tags: words by which other agents find the tool, beside those of its name and description.
-        timeout_s: the longest time of a call, seconds. The time in which people are asked does not count, also if
-            another agent that the tool has called asks them.
-        approval: a name such as ``"spending"``, or `two_of` several: each call by a model waits until a person who may
-            approve that has agreed. The node must host `agentbus.security.approvals.Approvals`. Calls by your own code
-            do not wait.
-        when: returns whether a call needs the approval, ``lambda call: call.cents > 10_000`` say; `call` has the
-            arguments by name. If it raises, the call needs it.
+        function: The method, if the decorator is used without parentheses.
+        tags: Words by which other agents find the tool, in addition to its name and description.
+        timeout_s: The timeout of a call. Time spent waiting for an approval does not count, even if another agent that
+            the tool called is waiting for it.
+        approval: The name of an approval such as ``"spending"``, or the result of `two_of`. Each call by a model waits
+            until an authorized person has approved it. The node must host `agentbus.security.approvals.Approvals`.
+            Calls from your own code do not wait.
+        when: Decides whether a call needs the approval, for example ``lambda call: call.cents > 10_000``. The arguments
+            are attributes of `call`. If the function raises, the call needs the approval.
 
     Raises:
-        DefinitionError: a model can't call the method; the text says what to write.
+        DefinitionError: A model cannot call the method. The message explains what to change.
     """
     if function is None:
         words = _checked_tags(tags)
@@ -92,7 +94,7 @@ def _checked_tags(tags: object) -> tuple[str, ...]:
 
 def _mark(function: F, tags: tuple[str, ...] = (), timeout_s: float = TIMEOUT_S, approval: Approval | None = None) -> F:
     if isinstance(function, Rpc):
-        raise DefinitionError(f"@tool at {function.__name__}: it is an @rpc already: write two methods")
+        raise DefinitionError(f"@tool at {function.__name__}: the method is an @rpc already. Write two methods")
     if not inspect.isfunction(function):
         raise DefinitionError(f"@tool at {function!r}: write it above a method, `async def name(self, ...)`")
     # The annotations may name classes of the scopes around the function.
@@ -114,7 +116,7 @@ def _mark(function: F, tags: tuple[str, ...] = (), timeout_s: float = TIMEOUT_S,
 
 @rpc(FindTools, FoundTools, concurrency=AT_ONCE)
 async def find_tools(self: Agent, asked: FindTools, ctx: Context) -> FoundTools:
-    """Tells other agents of this agent's tools."""
+    """Return this agent's tools that match the search text."""
     about = f"{ctx.me} {self.description}"
     fitting = (tool for tool in tools_of(self) if fits(asked.text, about, tool.marked))
     return FoundTools(tools=[encode(tool.offer, _longest_s(tool.marked)) for tool in fitting])
@@ -137,7 +139,7 @@ async def call_tool(self: Agent, call: CallTool, ctx: Context) -> AsyncIterator[
 
 
 def _longest_s(tool: Marked) -> float:
-    """Seconds that a call may take. A person may take any time until the turn's deadline."""
+    """Return the timeout to advertise for a tool. An approval may take until the turn's deadline."""
     return tool.timeout_s if tool.approval is None else LONGEST_S
 
 
@@ -151,8 +153,7 @@ def tools_of(agent: Agent) -> Iterator[FunctionTool]:
 
 
 def fits(text: str, agent: str, tool: Marked) -> bool:
-    """Whether each word of the text begins a word of the tool's name, tags or description, or of `agent`, what is said
-    of its agent."""
+    """Return whether each word of `text` is a prefix of a word in the tool's name, tags or description, or in `agent`."""
     there = _words(" ".join((agent, tool.offer.name, *tool.tags, tool.offer.description)))
     return all(any(word.startswith(wanted) for word in there) for wanted in _words(text))
 

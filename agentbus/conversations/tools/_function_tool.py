@@ -1,4 +1,4 @@
-"""Functions and methods as tools of a model. Whatever goes wrong in a call becomes a text for the model."""
+"""Runs functions and methods as tools. Every failure of a call becomes a text result for the model."""
 
 from __future__ import annotations
 
@@ -23,37 +23,37 @@ from ._tool_spec import Marked, described, marked
 from ._waiting import Clock
 
 GRACE_S = 1.0
-"""Seconds that a tool has to end after its time is over, or its caller is gone."""
+"""Seconds that a tool has to finish after its timeout or cancellation."""
 
 
 class Tool(Protocol):
-    """What a model may call."""
+    """The interface of a local or remote tool."""
 
     @property
     def offer(self) -> Offer:
-        """The tool as a model sees it."""
+        """The definition that is sent to the model."""
         ...
 
     async def call(self, arguments: str, ctx: Context) -> str:
-        """Calls it. Mistakes of the model and failures of the tool are in the text that it returns.
+        """Call the tool. Invalid arguments and failures of the tool are reported in the returned text.
 
         Args:
-            arguments: an object in JSON, as the model wrote it.
-            ctx: the context of the turn.
+            arguments: A JSON object as the model wrote it.
+            ctx: The context of the turn.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class FunctionTool:
-    """A function, or a method of an agent."""
+    """A `Tool` that calls a local function or a method of an agent."""
 
     function: Callable[..., Any]
     marked: Marked
 
     @property
     def offer(self) -> Offer:
-        """The tool as a model sees it."""
+        """The definition that is sent to the model."""
         return self.marked.offer
 
     async def call(self, arguments: str, ctx: Context) -> str:
@@ -90,18 +90,18 @@ class FunctionTool:
 
 
 class TimeoutUp(Exception):
-    """A tool took longer than it may."""
+    """A tool exceeded its timeout."""
 
 
 def as_tool(given: object) -> Tool:
-    """A function or method as a tool; a `Tool` as it is. Raises `DefinitionError` for what no model can call."""
+    """Wrap a function or method as a `Tool`, unless it is one. Raises `DefinitionError` if no model can call it."""
     if hasattr(given, "offer") and hasattr(given, "call"):
         return given  # pyright: ignore[reportReturnType]
     if not callable(given):
-        raise DefinitionError(f"tools: {given!r} is none: write [self.method], or a function")
+        raise DefinitionError(f"tools: {given!r} is not a tool. Pass [self.method], or a function")
     noted = marked(given)
     if inspect.isfunction(given) and hasattr(given, BRINGS):
-        raise DefinitionError(f"tools: {given.__qualname__} has no agent: write self.{given.__name__}")
+        raise DefinitionError(f"tools: {given.__qualname__} is not bound to an agent. Write self.{given.__name__}")
     return FunctionTool(given, noted or described(given))
 
 
@@ -110,14 +110,16 @@ def _is_async(function: Callable[..., Any]) -> bool:
 
 
 async def _in_thread(begin: Callable[[], Any], ctx: Context) -> Any:
-    """Runs it outside the event loop, in a place of its own: one that hangs takes none from others."""
+    """Run a function in a thread of its own, so that a hanging tool does not block other work."""
     place = Executor(ctx.me, asyncio.get_running_loop())
     return await place.work(begin, (), process=False, takes_s=0.0, limit=1, deadline_s=None)
 
 
 async def within(limit_s: float, work: Callable[[], Coroutine[Any, Any, Any]], ctx: Context, name: str) -> Any:
-    """What `work` returns or raises. It is cancelled when its time is over, or this task is cancelled. The time in
-    which a person is being asked does not count. Raises `TimeoutUp`."""
+    """Run `work`, and cancel it after `limit_s` or when this task is cancelled.
+
+    Time spent waiting for an approval does not count. Raises `ToolTimeout`.
+    """
     clock = Clock(limit_s)
 
     async def watched() -> Any:
@@ -137,7 +139,7 @@ async def within(limit_s: float, work: Callable[[], Coroutine[Any, Any, Any]], c
                 ctx.log.error("a tool ignores its cancellation: it is left behind", tool=name)
                 let_go(task)
             elif not task.cancelled():
-                task.exception()  # else asyncio reports that nobody heard it
+                task.exception()  # otherwise asyncio logs that it was never retrieved
     if late:
         raise TimeoutUp
     if task.cancelled():

@@ -1,4 +1,4 @@
-"""Tools of other agents: found on the bus, and called there."""
+"""Finds the tools of other agents on the bus, and calls them."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from ._function_tool import TimeoutUp, within
 from ._results import Failed, cut
 
 NEW_S = 0.05
-"""Seconds for the answers of agents that this node has not heard of."""
+"""Seconds to wait for replies from agents that this node does not know yet."""
 FIRST_S = 0.5
-"""The same, when it has never asked."""
+"""Replaces `NEW_S` in the first search of a node."""
 KNOWN_S = 1.0
-"""Seconds for the answers of the others."""
+"""Seconds to wait for replies from known agents."""
 WAY_S = 5.0
-"""Seconds that a call may take beside the tool's own time."""
+"""Seconds added to the timeout of a remote tool for the round trip."""
 
 _known: WeakKeyDictionary[Transport, set[str]] = WeakKeyDictionary()
 """The agents that have answered, by the transport of the node that asked."""
@@ -33,13 +33,13 @@ _known: WeakKeyDictionary[Transport, set[str]] = WeakKeyDictionary()
 
 @dataclass(frozen=True, slots=True)
 class AgentTool:
-    """A tool that other agents have.
+    """A `Tool` that other agents provide.
 
     Attributes:
-        offer: as a model sees it.
-        name: as its agents call it.
-        agents: their names. One of them is chosen for each call.
-        timeout_s: the longest time of a call, seconds.
+        offer: The definition that is sent to the model.
+        name: The name of the tool at those agents.
+        agents: The names of the agents. One is chosen for each call.
+        timeout_s: The timeout of a call.
     """
 
     offer: Offer
@@ -48,7 +48,7 @@ class AgentTool:
     timeout_s: float
 
     async def call(self, arguments: str, ctx: Context) -> str:
-        """See `Tool.call`. Another agent is asked if the first one is gone, but not if it had begun."""
+        """See `Tool.call`. If an agent is gone, the next one is tried, but a call that has started is not repeated."""
         turn, limit_s = TURN.get() or Turn("", str), self.timeout_s + WAY_S
         call = CallTool(name=self.name, arguments=arguments.encode("utf-8", "replace").decode(), session=turn.session)
         for agent in ctx.rng.sample(self.agents, len(self.agents)):
@@ -56,7 +56,7 @@ class AgentTool:
                 return await within(limit_s, partial(_result, call, agent, ctx), ctx, self.name)
             except TimeoutUp:
                 return Failed(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.")
-            except (NoResponders, SchemaMismatch):  # it is not there, or has no such tool any more
+            except (NoResponders, SchemaMismatch):  # the agent is gone, or does not have this tool any more
                 continue
             except AgentBusError as error:
                 return Failed(f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}")
@@ -72,24 +72,25 @@ async def _result(call: CallTool, agent: str, ctx: Context) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Tools of other agents that a turn looks for when it begins: see `wanted`."""
+    """A search for the tools of other agents, which runs when the turn starts. See `wanted`."""
 
     text: str
 
 
 def wanted(ctx: Context, text: str = "") -> Sequence[Wanted]:
-    """Tools of other agents, for ``tools=[*wanted(ctx, "library")]``. The turn looks for them, by `find`."""
+    """Select tools of other agents, as in ``tools=[*wanted(ctx, "library")]``. The turn searches with `find`."""
     return (Wanted(text),)
 
 
 async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
-    """The tools of other agents that fit a text: each of its words begins a word of the tool's name, tags or
-    description, or of its agent's name or description. Without a text, all tools.
+    """Return the tools of other agents that match a search text, or all tools if the text is empty.
 
-    It takes half a second at the first time on a node, and 50 ms later. Agents that have answered before have a second.
+    Each word of the text must be a prefix of a word in the tool's name, tags or description, or in its agent's name or
+    description. The first search of a node takes half a second, and later searches take 50 ms. The search waits up to a
+    second for agents that have replied before.
 
     Raises:
-        NotConnected, Closed, DeadlineExceeded: nobody could be asked.
+        NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
     agents: dict[str, tuple[Offer, float, list[str]]] = {}
     for agent, found in sorted((await _ask(ctx, text)).items()):

@@ -1,4 +1,8 @@
-"""What a tool returned, as text for a model. Pure."""
+"""Converts tool results to text for the model, and redacts tool errors for the log. Pure.
+
+If a tool has a secret argument, such as pydantic's `SecretStr`, its error messages may contain the secret. They are
+therefore not logged.
+"""
 
 from __future__ import annotations
 
@@ -14,37 +18,39 @@ from ...observability._tracebacks import traced
 from .._chat_values import Offer
 
 SECRET = "(secret)"
-"""Stands for what is neither shown nor logged."""
+"""Replaces a value that must not be shown or logged."""
 
 
 LONGEST = 32_768
-"""Characters of a result that a model gets at most."""
+"""Maximum characters of a result that a model receives."""
 
 
 class Failed(str):
-    """Why a call has no result, as text for the model."""
+    """A tool result that explains to the model why the call failed."""
 
     __slots__ = ()
 
 
 def text_of(value: Any) -> str:
-    """A text as it is, and all else in JSON; ``Done.`` for None. At most `LONGEST` characters.
+    """Return a string unchanged, ``Done.`` for None, and any other value as JSON, in at most `LONGEST` characters.
 
     Raises:
-        ValueError: JSON can't say the value.
+        ValueError: The value cannot be converted to JSON.
     """
     return "Done." if value is None else cut(whole_text_of(value))
 
 
 def whole_text_of(value: Any) -> str:
-    """A text as it is, and all else in JSON. Raises `ValueError` as `text_of`."""
+    """Return a string unchanged, and any other value as JSON. Raises `ValueError` as `text_of` does."""
     return value if isinstance(value, str) else to_json(value, fallback=_plain, bytes_mode="base64").decode()
 
 
 def _plain(value: Any) -> Any:
     if isinstance(value, Message):
         return json_format.MessageToDict(value, preserving_proto_field_name=True)
-    raise ValueError(f"the result has a {type(value).__name__}, which JSON can't say: return text or a dataclass")
+    raise ValueError(
+        f"the result contains a {type(value).__name__}, which cannot be converted to JSON. Return text or a dataclass"
+    )
 
 
 def cut(text: str) -> str:
@@ -56,7 +62,7 @@ def cut(text: str) -> str:
 
 
 def has_secrets(offer: Offer) -> bool:
-    """Whether a tool takes a secret, by the schema of its arguments."""
+    """Return whether the schema of a tool has a secret argument."""
     return "'writeOnly': True" in str(offer.schema)
 
 
@@ -66,5 +72,5 @@ def worded(error: BaseException, *, secret: bool) -> str:
 
 
 def placed(error: BaseException, *, secret: bool) -> dict[str, Any]:
-    """What is logged of where an error happened: see `traced`. Of a secret one only the lines of code."""
+    """Return the log fields for an error's traceback (see `traced`). With `secret`, they have only the code lines."""
     return {"exception": "".join(format_tb(error.__traceback__)).rstrip()} if secret else traced(error)

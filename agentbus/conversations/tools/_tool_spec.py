@@ -1,4 +1,7 @@
-"""What a model may know of a function: kept in the function itself by `@tool`, or made of it when it is needed."""
+"""Builds the specification of a tool from the signature and docstring of a function.
+
+`@tool` stores the specification on the function. For other functions, it is built on demand.
+"""
 
 from __future__ import annotations
 
@@ -30,21 +33,21 @@ _SPHINX_TYPE = re.compile(rf"^:type \w+:.*{_INDENTED}\n?", re.MULTILINE)
 
 
 TIMEOUT_S = 60.0
-"""Seconds that a call may take unless the tool says otherwise."""
+"""The default timeout of a tool call."""
 MARK = "__agentbus_tool__"
-"""The attribute of a function that keeps it."""
+"""The function attribute that holds the `ToolSpec`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Marked:
-    """What a model may know of a function.
+    """The specification of a function as a tool.
 
     Attributes:
-        offer: as a model sees it.
-        arguments: checks what a model wrote.
-        tags: words by which other agents find it.
-        timeout_s: the longest time of a call, seconds, without the time in which people are asked.
-        approval: what people have to agree to before a call; None for nothing.
+        offer: The definition that is sent to the model.
+        arguments: Validates the arguments that the model wrote.
+        tags: Words by which other agents find the tool.
+        timeout_s: The timeout of a call, excluding the time spent waiting for approvals.
+        approval: The approval that a call requires, or None.
     """
 
     offer: Offer
@@ -63,28 +66,30 @@ def described(
     method: bool = False,
     names: Mapping[str, Any] | None = None,
 ) -> Marked:
-    """What a model may know of a function; for the arguments see `Arguments`. Raises `DefinitionError`."""
+    """Build the specification of a function. See `Arguments` for `method` and `names`. Raises `DefinitionError`."""
     name = getattr(function, "__name__", "")
     where = f"tool {getattr(function, '__qualname__', repr(function))}"
     if not NAME.fullmatch(name):
-        raise DefinitionError(f"{where}: models call it by name: write a function with one, of up to 64 ASCII letters")
+        raise DefinitionError(
+            f"{where}: models call a tool by name. Use a function with a name of up to 64 ASCII letters"
+        )
     if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
-        raise DefinitionError(f"{where}: it has a `yield`, and a model reads one result: return a list")
+        raise DefinitionError(f"{where} has a `yield`, but a model reads one result. Return a list")
     text, arguments = read_docstring(function.__doc__ or "")
     if not text:
-        raise DefinitionError(f"{where}: a model chooses by the description: write a docstring that says what it does")
+        raise DefinitionError(f"{where} has no description for the model. Write a docstring that says what it does")
     taken = Arguments(function, method=method, described=arguments, names=names)
     return Marked(Offer(name, text, taken.schema), taken, tags, timeout_s, approval)
 
 
 def marked(member: object) -> Marked | None:
-    """What `@tool` has noted of a function or method; None if it is not marked."""
+    """Return the specification that `@tool` stored on a function or method, or None if there is none."""
     found = getattr(member, MARK, None)
     return found if isinstance(found, Marked) else None
 
 
 def read_docstring(text: str) -> tuple[str, dict[str, str]]:
-    """The description without the sections about arguments, and the description of each argument by name."""
+    """Split a Google, NumPy or Sphinx docstring into the description of the function and of each argument."""
     text = cleandoc(text)
     entries: list[tuple[str, str]] = _SPHINX.findall(text)
     for section, entry in ((_GOOGLE, _GOOGLE_ENTRY), (_NUMPY, _NUMPY_ENTRY)):

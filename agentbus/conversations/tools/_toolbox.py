@@ -1,4 +1,4 @@
-"""The tools of one turn."""
+"""Collects the local and remote tools of one turn, and dispatches the model's calls to them."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from ._remote_tools import Wanted, find
 from ._results import SECRET, Failed, has_secrets
 
 Given: TypeAlias = Tool | Wanted | Callable[..., Any]
-"""What a program gives a model as a tool."""
+"""The values that ``tools=`` accepts."""
 
 
 class Toolbox:
-    """The tools that a model has during a turn. Made by `toolbox`.
+    """The tools that a model can call during a turn. Create it with `toolbox`.
 
     Attributes:
-        offers: the tools as the model sees them, each with a name of its own.
+        offers: The definitions that are sent to the model. Their names are unique.
     """
 
     def __init__(self, tools: Mapping[str, Tool]) -> None:
@@ -46,13 +46,12 @@ class Toolbox:
 
 
 async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:
-    """Looks for the tools of other agents, and makes a toolbox of all. Of two tools with one name, the second gets a
-    number.
+    """Search for the wanted remote tools, and build a toolbox. A duplicate name gets a numeric suffix.
 
     Raises:
-        DefinitionError: something given is no tool; the text says what to write.
-        ConfigurationError: a tool needs an approval, and the node can ask nobody for it.
-        NotConnected, Closed, DeadlineExceeded: other agents could not be asked.
+        DefinitionError: A value is not a tool. The message explains what to change.
+        ConfigurationError: A tool needs an approval, but the node has no approvals agent.
+        NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
     asked = list(given)
     texts = list(dict.fromkeys(each.text for each in asked if isinstance(each, Wanted)))

@@ -52,10 +52,10 @@ def _tell_requester(ctx: Context, approval: str) -> None:
 
 
 class Clock:
-    """The time limit of one tool call. It stands still while a person is being asked.
+    """The timeout of one tool call. It is paused while the call waits for an approval.
 
     Attributes:
-        expired: done when the time is over.
+        expired: A future that completes when the time is up.
     """
 
     def __init__(self, limit_s: float) -> None:
@@ -72,7 +72,7 @@ class Clock:
         ON_WAIT.set(_Requests(lambda approval: _reported(approval, ctx, listeners)).update)
 
     def close(self) -> None:
-        """The call has ended."""
+        """Stop the timer when the call has ended."""
         self._timer.cancel()
         self.expired.cancel()
 
@@ -134,5 +134,5 @@ class _RemoteWait:
             self.end()
 
     def end(self) -> None:
-        """The request waits for nobody any more."""
+        """End all waits of the request."""
         self._waits.close()
