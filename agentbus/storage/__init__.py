@@ -1,9 +1,9 @@
-"""Key-value stores, leases and checkpoints over the streams of any transport.
+"""Key-value stores, leases and checkpoints, built on the streams of any transport.
 
-* `Bucket`: a store with compare-and-set, atomic commits and watches; `Store` is its interface
-* `Entry`, `Put`, `Delete`, `Watch`: its entries, changes and notifications
-* `CheckpointedAgent`, `Checkpointed`, `Checkpoints`, `Checkpoint`: saved states of agents
-* `agentbus.storage.leases`: leases with fencing tokens
+* `Bucket` is a key-value store with compare-and-set, atomic commits and watches. `Store` is its interface.
+* `Entry`, `Put`, `Delete` and `Watch` are its entries, changes and change notifications.
+* `CheckpointedAgent`, `Checkpointed`, `Checkpoints` and `Checkpoint` save and restore the state of agents.
+* `agentbus.storage.leases` provides leases with fencing tokens.
 """
 
 from __future__ import annotations

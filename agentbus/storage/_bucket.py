@@ -1,8 +1,8 @@
-"""A key-value store over a stream of any transport, laid out as NATS's own, so that any NATS client can read it.
+"""A key-value store on a stream of any transport. It uses the layout of NATS KV, so any NATS client can read it.
 
-Invariants: a key's value is the last message of its subject; a deletion is a message too, with the header
-``KV-Operation: DEL``; a revision is a sequence of the stream. A full stream refuses writes. An acknowledged value
-is dropped only when a newer write of its key replaces it.
+Invariants: a key's value is the last message on its subject. A deletion is a message with the header ``KV-Operation:
+DEL``. A revision is a sequence number of the stream. A full stream refuses writes. An acknowledged value is dropped
+only when a newer write of its key replaces it.
 
 Reference: NATS ADR-8 (key-value store).
 """
@@ -28,21 +28,21 @@ _KEY = re.compile(r"[A-Za-z0-9_=/-]+(\.[A-Za-z0-9_=/-]+)*")
 MAX_BYTES = default(64 << 20)
 """The default size of a bucket, in bytes."""
 LARGEST = 32 << 20
-"""Bytes of a message that nats-server stores at most, whatever payload it takes."""
+"""The largest message that nats-server stores, regardless of its maximum payload."""
 HEADER_ROOM = 1024
 """Bytes of the broker's largest message that are left for headers."""
 FORGOTTEN_S = 60.0
-"""Seconds for which the deletion of a purged key is kept, where the role may not purge."""
+"""TTL of the deletion marker that replaces a purge when the node's role may not purge."""
 LOOK_S = 1.0
 """Seconds after which a listing checks whether the last entry that it waits for still exists."""
 
 
 class Bucket:
-    """A `Store` in a stream. Made by `open`.
+    """A key-value `Store` backed by a stream. Create it with `open`.
 
     Attributes:
-        name: with the realm's.
-        stream: the stream's name, ``KV_`` and the name.
+        name: The bucket name, prefixed with the realm.
+        stream: The name of the stream, which is ``KV_`` followed by `name`.
     """
 
     def __init__(self, transport: Transport, name: str, *, timeout_s: float, new_id: Callable[[], str]) -> None:
@@ -67,27 +67,28 @@ class Bucket:
         new_id: Callable[[], str] | None = None,
         shrink: bool = False,
     ) -> Bucket:
-        """Finds the bucket, or makes it.
+        """Open the bucket, and create it if it does not exist.
 
         Args:
             transport: `Context.transport` or `Node.transport`.
-            name: ``[A-Za-z0-9_-]+``; buckets of two realms are separate.
-            realm: the realm's name, `Context.realm`.
-            history: revisions that are kept of each key, 1 to 64.
-            replicas: copies in a cluster, 1 to 5.
-            max_bytes: the size of the bucket; beyond it writes are refused. -1 for no limit.
-            timeout_s: the timeout of each operation, seconds. The election of a new leader takes up to 10.
-            new_id: makes the ids of messages. By default they are random.
-            shrink: whether an existing bucket may lose data by smaller values of `history`, `replicas` and `max_bytes`.
-                By default it keeps its own values where they are greater, and always where none are given.
+            name: A name that matches ``[A-Za-z0-9_-]+``. Each realm has separate buckets.
+            realm: The name of the realm, usually `Context.realm`.
+            history: The number of revisions to keep of each key, 1 to 64.
+            replicas: The number of copies in a cluster, 1 to 5.
+            max_bytes: The size of the bucket, or -1 for no limit. A full bucket refuses writes.
+            timeout_s: The timeout of each operation. A leader election takes up to 10 s.
+            new_id: Generates message ids. By default they are random.
+            shrink: Whether smaller values of `history`, `replicas` and `max_bytes` apply to an existing bucket, which
+                may lose data. By default the bucket keeps the larger values. It always keeps a value that you do not
+                pass.
 
         Raises:
-            ConfigurationError: an invalid name, or a history out of range.
-            StorageFailed: the stream could not be made.
-            NotConnected: no link within the time.
+            ConfigurationError: The name is invalid, or `history` is out of range.
+            StorageFailed: The stream could not be created.
+            NotConnected: There was no connection within the timeout.
         """
         if not 1 <= history <= 64:
-            raise ConfigurationError(f"history={history}: a bucket keeps 1 to 64 revisions of a key")
+            raise ConfigurationError(f"history={history} is out of range. A bucket keeps 1 to 64 revisions of a key")
         full_name = f"{check_name(realm, 'realm')}_{check_name(name, 'bucket')}"
         bucket = cls(transport, full_name, timeout_s=timeout_s, new_id=new_id or _random_id)
         spec = StreamSpec(
@@ -105,7 +106,7 @@ class Bucket:
 
     @property
     def max_value(self) -> int:
-        """Bytes: the largest value."""
+        """The size of the largest value, in bytes."""
         return min(self._transport.max_payload, LARGEST) - HEADER_ROOM
 
     async def get(self, key: str) -> Entry | None:
@@ -137,19 +138,20 @@ class Bucket:
         return await self._write(Put(key, value, revision, ttl_s))
 
     async def delete(self, key: str, *, revision: int | None = None) -> int:
-        """See `Store.delete`. The deletion itself stays, some hundred bytes, until the key is written or purged."""
+        """See `Store.delete`. A deletion marker of a few hundred bytes stays until the key is written or purged."""
         return await self._write(Delete(key, revision))
 
     async def modify(self, key: str, change: Callable[[bytes | None], bytes], *, timeout_s: float | None = None) -> int:
-        """Reads, changes and writes; repeats that until no other write comes between.
+        """Read, change and write a value, and retry until no other write intervenes.
 
         Args:
-            key: the key.
-            change: returns the new value for the present one (None if there is none); called once for each attempt.
-            timeout_s: seconds for all attempts. Default: as the bucket's operations.
+            key: The key to change.
+            change: Computes the new value from the current one, which is None if there is none. It is called once per
+                attempt.
+            timeout_s: The time for all attempts. The default is the bucket's timeout.
 
         Raises:
-            Conflict: other writes always came first, until the timeout.
+            Conflict: Other writes came first in every attempt until the timeout.
         """
         deadline = asyncio.get_running_loop().time() + (self._timeout_s if timeout_s is None else timeout_s)
         while True:
@@ -162,22 +164,24 @@ class Bucket:
                     raise
 
     async def commit(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
-        """See `Store.commit`. At most 1,000 changes, each key once."""
+        """See `Store.commit`. A commit has at most 1,000 changes, and may name each key only once."""
         writes = [self._spelled(change) for change in changes]
         stored = await self._transport.store_all(writes, message_id=self._new_id(), timeout_s=self._timeout_s)
         return tuple(each.sequence for each in stored)
 
     async def purge(self, key: str) -> int:
-        """Drops all revisions of a key, its deletion too, as if it had never been; returns how many. No watch is
-        told. In a realm of identities agents may not do that: there the key is deleted, and the deletion is forgotten
-        after `FORGOTTEN_S`."""
+        """Remove all revisions of a key, including its deletion marker, and return their number.
+
+        Watches are not notified. In a realm with identities, agents may not purge. The key is then deleted instead, and
+        the deletion marker expires after 60 s.
+        """
         if isinstance(self._transport, Restricted) and not self._transport.makes_streams:
             await self._write(Delete(key, ttl_s=FORGOTTEN_S))
             return 1
         return await self._transport.purge(self.stream, self._subject(key), timeout_s=self._timeout_s)
 
     async def history(self, key: str) -> tuple[Entry, ...]:
-        """The revisions of a key that are kept, deletions too, the oldest first."""
+        """Return the stored revisions of a key, including deletions, oldest first."""
         found: list[Entry] = []
         subject = self._subject(key)
         while True:
@@ -197,7 +201,10 @@ class Bucket:
                 if await _reached(changes, newest.sequence, found):
                     break
                 if asyncio.get_running_loop().time() >= deadline:
-                    raise StorageFailed(f"bucket {self.name}: not all of {pattern!r} came in {self._timeout_s:g} s")
+                    raise StorageFailed(
+                        f"bucket {self.name}: the entries of {pattern!r} did not all arrive within "
+                        f"{self._timeout_s:g} s"
+                    )
         return tuple(sorted((e for e in found.values() if not e.deleted), key=lambda entry: entry.revision))
 
     async def keys(self, pattern: str = ">") -> tuple[str, ...]:
@@ -207,8 +214,6 @@ class Bucket:
     def watch(self, pattern: str = ">", *, after: int | None = None) -> Watch:
         """See `Store.watch`."""
         return Watch(self._transport, self.stream, self._pattern(pattern), self._entry, after, self._timeout_s)
-
-    # Inside.
 
     async def _last(self, key: str) -> Entry | None:
         message = await self._transport.last(self.stream, self._subject(key), timeout_s=self._timeout_s)
@@ -247,7 +252,9 @@ class Bucket:
 
     def _subject(self, key: str) -> str:
         if not _KEY.fullmatch(key):
-            raise SubjectError(f"{key!r} is no key: write letters, digits, '_', '=', '/' and '-' in tokens with '.'")
+            raise SubjectError(
+                f"{key!r} is not a valid key. Use letters, digits, '_', '=', '/' and '-', in tokens separated by '.'"
+            )
         return self._prefix + key
 
     def _pattern(self, pattern: str) -> str:
@@ -255,7 +262,7 @@ class Bucket:
 
 
 async def _reached(changes: Watch, revision: int, found: dict[str, Entry]) -> bool:
-    """Takes changes until one has `revision` or more; False when none comes for a while."""
+    """Collect changes until one has at least `revision`. Return False if none arrives for a while."""
     if any(entry.revision >= revision for entry in found.values()):
         return True
     while True:

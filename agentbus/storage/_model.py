@@ -1,4 +1,12 @@
-"""The entries of stores, and the changes of a commit. Frozen values."""
+"""The `Store` interface, its entries and changes, and its guarantees.
+
+* **Writes are compare-and-set** when a revision is given. Of all writers that expect the same revision, one succeeds
+  and the others get `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
+* **Reads see every acknowledged write**, except for a few seconds in which a replaced leader does not know it yet. Base
+  decisions on a write with a revision, never on a read alone.
+* **A commit** is stored completely or not at all.
+* **A watch** returns each change once, in revision order, and can resume from any revision.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +21,10 @@ class Entry:
     """The value of a key, or its deletion.
 
     Attributes:
-        key: the key.
-        value: bytes; empty for a deletion.
-        revision: the number of the write in its store: it grows with every write, of whatever key.
-        deleted: whether the write was a deletion; only `Store.watch` tells those.
+        key: The key.
+        value: The value, which is empty for a deletion.
+        revision: The number of the write. It increases with every write to any key of the store.
+        deleted: Whether the write was a deletion. `Store.watch` reports deletions, but `Store.get` does not.
     """
 
     key: str
@@ -27,13 +35,14 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """A value to be written in a commit.
+    """A write within a commit.
 
     Attributes:
-        key: the key.
-        value: bytes.
-        expected: only if this is the revision of the key's last write, 0 if it has none. None: in any case.
-        ttl_s: whole seconds that it lives. None: for ever.
+        key: The key.
+        value: The new value.
+        expected: The revision that the key's last write must have, 0 if the key must never have been written, or None
+            to write unconditionally.
+        ttl_s: Whole seconds after which the value expires, or None for never.
     """
 
     key: str
@@ -44,8 +53,13 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """A key to be deleted in a commit. `expected` as of `Put`; `ttl_s`: whole seconds after which the deletion itself
-    is forgotten, None for never."""
+    """A deletion within a commit.
+
+    Attributes:
+        key: The key.
+        expected: The same as `Put.expected`.
+        ttl_s: Whole seconds after which the deletion marker expires, or None for never.
+    """
 
     key: str
     expected: int | None = None
@@ -53,60 +67,63 @@ class Delete:
 
 
 class Store(Protocol):
-    """Keys and values. Keys are tokens of ``[A-Za-z0-9_=/-]`` joined by dots; patterns have NATS's wildcards.
+    """The interface of a key-value store.
 
-    Every method raises `StorageFailed` when the store does not answer in time, and `SubjectError` for a bad key.
+    Keys are tokens of ``[A-Za-z0-9_=/-]`` joined by dots. Patterns use the wildcards of NATS. Every method raises
+    `StorageFailed` if the store does not respond in time, and `SubjectError` for an invalid key.
     """
 
     @property
     def max_value(self) -> int:
-        """Bytes: the largest value."""
+        """The size of the largest value, in bytes."""
         ...
 
     async def get(self, key: str) -> Entry | None:
-        """The entry of a key; None if there is none, or it was deleted."""
+        """Return the entry of a key, or None if the key does not exist or was deleted."""
         ...
 
     async def revision(self, key: str) -> int:
-        """The revision of the key's last write, a deletion too; 0 if there is none."""
+        """Return the revision of the key's last write or deletion, or 0 if there is none."""
         ...
 
     async def put(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
-        """Writes in any case; returns the revision."""
+        """Write unconditionally, and return the new revision."""
         ...
 
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int:
-        """Writes where nothing stands. Raises `Conflict` where something does."""
+        """Write a key that has no value. Raises `Conflict` if it has one."""
         ...
 
     async def update(self, key: str, value: bytes, revision: int, *, ttl_s: float | None = None) -> int:
-        """Writes if `revision` is that of the key's last write. Raises `Conflict` if it is not."""
+        """Write if the key's last write has this `revision`. Otherwise raise `Conflict`."""
         ...
 
     async def delete(self, key: str, *, revision: int | None = None) -> int:
-        """Deletes, if `revision` is that of the last write where one is given; returns the deletion's own revision.
-        Raises `Conflict`."""
+        """Delete a key, and return the revision of the deletion.
+
+        If `revision` is given and the key's last write has another revision, this raises `Conflict`.
+        """
         ...
 
     async def commit(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
-        """Does all of the changes or none; returns their revisions, which are adjacent. Raises `Conflict`."""
+        """Apply all changes atomically, and return their consecutive revisions. Raises `Conflict`."""
         ...
 
     async def entries(self, pattern: str = ">") -> tuple[Entry, ...]:
-        """The entries of the matching keys, in the order of their revisions."""
+        """Return the entries of the matching keys in revision order."""
         ...
 
     async def keys(self, pattern: str = ">") -> tuple[str, ...]:
-        """The keys that match and have a value, sorted."""
+        """Return the matching keys that have a value, sorted."""
         ...
 
     def watch(
         self, pattern: str = ">", *, after: int | None = None
     ) -> AbstractAsyncContextManager[AsyncIterator[Entry]]:
-        """Changes as they come, deletions among them.
+        """Stream changes, including deletions, as they happen.
 
         Args:
-            pattern: of keys.
-            after: begin with the first change above this revision. None: begin with the present entries.
+            pattern: The keys to watch.
+            after: Start with the first change after this revision. With None, start with the current entries.
         """
         ...

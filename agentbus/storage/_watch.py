@@ -1,8 +1,8 @@
-"""Follows the changes of a store, with a buffer that has a limit.
+"""Streams the changes of a store through a bounded buffer.
 
-Invariants: revisions grow, and each revision that the stream keeps is returned once. When the buffer is full, the watch
-pauses until it has been read, and continues from there. (With a history of one revision, the stream does not keep
-replaced values, so a slow watch returns fewer, newer ones.)
+Invariants: revisions increase, and each revision that the stream keeps is returned once. When the buffer is full, the
+watch pauses until the buffer has been read, and then resumes. With a history of one revision, the stream does not keep
+replaced values, so a slow watch returns fewer and newer values.
 """
 
 from __future__ import annotations
@@ -17,20 +17,13 @@ from ..transports._interface import Consumption, StoredMessage, Transport
 from ._model import Entry
 
 MOST = 4096
-"""Changes that wait to be read."""
+"""Maximum number of buffered changes."""
 
 
 class Watch:
-    """The changes under a pattern of keys. An async context manager, and an async iterator that does not end.
+    """The changes of the keys that match a pattern. Create it with `Bucket.watch`.
 
-    Args:
-        transport: the transport.
-        stream: the bucket's stream.
-        subject: the pattern to follow.
-        spell: converts a message to an entry.
-        after: the revision to begin after; None to begin with the present entries.
-        timeout_s: the timeout of the start, seconds.
-        most: the most changes in the buffer.
+    It is an async context manager, and an async iterator that never ends.
     """
 
     def __init__(
@@ -58,11 +51,11 @@ class Watch:
 
     @property
     def revision(self) -> int | None:
-        """Of the last change that came, read or not; None before the first. `after` to go on from once all is read."""
+        """The revision of the last change received, or None. When all is read, pass it as `after` to resume."""
         return self._after
 
     async def __aenter__(self) -> Self:
-        """Begins. Raises `StorageFailed`."""
+        """Start watching. Raises `StorageFailed`."""
         await self._begin()
         return self
 
@@ -75,8 +68,10 @@ class Watch:
         return self
 
     async def __anext__(self) -> Entry:
-        """The next change; waits for it, however long. Raises `StorageFailed` if the buffer was full and going on
-        fails; the next call tries again."""
+        """Wait for the next change, without a timeout.
+
+        Raises `StorageFailed` if the watch cannot resume after its buffer was full. The next call tries again.
+        """
         while not self._waiting:
             if self._consumption is None:
                 await self._begin()
@@ -98,7 +93,7 @@ class Watch:
         self._consumption = await self._transport.follow(
             self._stream, (self._subject,), self._take, after=self._after, timeout_s=self._timeout_s
         )
-        if self._full:  # by what came before `follow` had returned
+        if self._full:  # the buffer filled up before `follow` returned
             self._pause()
 
     def _take(self, message: StoredMessage) -> None:

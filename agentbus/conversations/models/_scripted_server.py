@@ -262,7 +262,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Runs the server until it is interrupted."""
     parser = argparse.ArgumentParser(
         prog="python -m agentbus.conversations.models._scripted_server",
-        description="An OpenAI-compatible server that echoes each question. Set OPENAI_BASE_URL to the URL that it prints.",
+        description="An OpenAI-compatible server that echoes each question. Set OPENAI_BASE_URL to its URL.",
     )
     parser.add_argument("--port", type=int, default=0, help="port to listen on (default: any free port)")
     parser.add_argument("--pause", type=float, default=0.02, metavar="SECONDS", help="pause before each word")

@@ -70,7 +70,7 @@ def _lasts(ctx: Context) -> bool:
 
 
 async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> AsyncGenerator[str | list[str], None]:
-    """Run the tool calls of a turn concurrently. Yield the name of each requested approval, then the list of results."""
+    """Run the tool calls of a turn concurrently. Yield each requested approval, then the list of results."""
     asked: asyncio.Queue[str | None] = asyncio.Queue()
 
     async def run() -> list[str]:

@@ -153,7 +153,7 @@ def tools_of(agent: Agent) -> Iterator[FunctionTool]:
 
 
 def fits(text: str, agent: str, tool: Marked) -> bool:
-    """Return whether each word of `text` is a prefix of a word in the tool's name, tags or description, or in `agent`."""
+    """Return whether each word of `text` starts a word in the tool's name, tags or description, or in `agent`."""
     there = _words(" ".join((agent, tool.offer.name, *tool.tags, tool.offer.description)))
     return all(any(word.startswith(wanted) for word in there) for wanted in _words(text))
 

@@ -4,7 +4,7 @@ The question may be far from the user: a tool asks a specialist agent, whose own
 on that way must stop its clock, and each turn must yield ``Part(waits_for=...)``.
 
 Within one task and its children, turns and clocks register as listeners in a context variable. Between agents, the
-report travels as a note about the request (`agentbus.messaging._request_call`), or in the field ``waits_for`` of a part.
+report is a note about the request (`agentbus.messaging._request_call`), or in the field ``waits_for`` of a part.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Saved states of agents: stored in chunks, whole or not at all, with version and digest.
+"""Checkpoints save the state of agents atomically, in chunks, with a version and a digest.
 
-* `CheckpointedAgent`: an agent whose state is kept; it writes `snapshot` and `restore` (`Checkpointed`)
-* `Checkpoints`, `Checkpoint`: the same for any state, on any store
+* `CheckpointedAgent` is an agent whose state is saved. It implements `snapshot` and `restore` (`Checkpointed`).
+* `Checkpoints` and `Checkpoint` do the same for any state in any store.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Saves states under names, each whole or not at all, and finds the newest that is whole.
+"""Saves named states atomically, and loads the newest intact one.
 
-The last `keep` checkpoints of a name lie in slots that are written in turn, so the newest is never overwritten by the
-next. Invariants: a checkpoint is one atomic commit; the slot to be written must be as this saver last saw it, so of two
-savers of one name the one that did not load last gets `Conflict`, and from then on always, until it loads.
+The last `keep` checkpoints of a name are stored in slots that are written in rotation, so a save never overwrites the
+newest checkpoint.
+
+Invariants: a checkpoint is one atomic commit. The slot to be written must be unchanged since this writer last read it.
+Of two writers of one name, the one that did not load last therefore gets `Conflict` on every save until it loads again.
 
 Reference: two-slot checkpoints as in J. Gray and A. Reuter, "Transaction Processing" (1993), 11.4 (ping-pong).
 """
@@ -20,12 +22,12 @@ from ._codec import Head, joined, read_head, split
 
 Upgrade = Callable[[bytes, int], bytes | None]
 CLAIMS = 5
-"""Attempts to load and save before another saver does."""
+"""Maximum attempts of `Checkpoints.claim`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Checkpoint:
-    """A state that was saved. `number` grows by one with each of its name."""
+    """A saved state. `number` increases by one with each checkpoint of the same name."""
 
     name: str
     number: int
@@ -43,15 +45,15 @@ class _Slot:
 
 
 class Checkpoints:
-    """Checkpoints in a store.
+    """Saves and loads checkpoints in a store.
 
     Args:
-        store: the store; its `max_bytes` must have room for `keep` of the largest states of each name.
-        version: the version of the states' format; a checkpoint of another version needs `upgrade` or `downgrade`.
-        upgrade: converts a state of an older version to `version`, or returns None to drop it.
-        keep: checkpoints kept of each name, at least 2.
-        max_bytes: the size of the largest state.
-        downgrade: converts a state of a later version to `version` after a rollback, or returns None to drop it.
+        store: The store. It needs room for `keep` copies of the largest state of each name.
+        version: The version of the state format. A checkpoint of another version needs `upgrade` or `downgrade`.
+        upgrade: Converts a state of an older version to `version`, or returns None to drop it.
+        keep: The number of checkpoints to keep of each name, at least 2.
+        max_bytes: The size of the largest state.
+        downgrade: Converts a state of a later version to `version` after a rollback, or returns None to drop it.
     """
 
     def __init__(
@@ -65,7 +67,7 @@ class Checkpoints:
         downgrade: Upgrade | None = None,
     ) -> None:
         if keep < 2:
-            raise ConfigurationError(f"keep={keep}: at least 2, or a failed save would leave nothing to go back to")
+            raise ConfigurationError(f"keep={keep} would leave no checkpoint after a failed save. Use at least 2")
         self._store = store
         self._version = version
         self._keep = keep
@@ -75,12 +77,12 @@ class Checkpoints:
         self._slots: dict[str, list[_Slot]] = {}
 
     async def save(self, name: str, state: bytes) -> int:
-        """Saves a state; returns the checkpoint's number.
+        """Save a state, and return the number of the checkpoint.
 
         Raises:
-            Conflict: another saver came first; `load` before saving again.
-            PayloadTooLarge: more than `max_bytes`, or than one commit takes.
-            StorageFailed: not acknowledged in time; the next `save` finds out whether it was stored.
+            Conflict: Another writer came first. Call `load` before saving again.
+            PayloadTooLarge: The state exceeds `max_bytes` or the size of one commit.
+            StorageFailed: The write was not acknowledged in time. The next `save` finds out whether it was stored.
         """
         slots = self._slots.get(name)
         if slots is None:
@@ -94,9 +96,11 @@ class Checkpoints:
         head, chunks = split(state, number=number, version=self._version, room=self._store.max_value)
         changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
         changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
-        changes.append(Put(key, head, slot.revision))  # only the head has an expectation: it stands for the whole slot
+        changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
         if len(state) > self._max_bytes or len(changes) > MAX_BATCH:
-            raise PayloadTooLarge(f"checkpoint {name!r}: {len(state)} bytes: raise max_bytes, or keep less state")
+            raise PayloadTooLarge(
+                f"checkpoint {name!r} is too large, at {len(state)} bytes. Raise max_bytes, or keep less state"
+            )
         try:
             revision = await self._written(changes)
         except Conflict:
@@ -108,11 +112,12 @@ class Checkpoints:
         return number
 
     async def load(self, name: str) -> Checkpoint | None:
-        """The newest checkpoint that is whole and of this version, or converted to it. Returns None if there never was
-        one, or if the conversion has dropped it.
+        """Return the newest intact checkpoint that has this version or can be converted to it.
+
+        The result is None if there never was a checkpoint, or if the conversion dropped it.
 
         Raises:
-            CheckpointInvalid: there are some and none can be used; `reasons` says why, the newest first.
+            CheckpointInvalid: Checkpoints exist, but none is usable. `reasons` explains why, newest first.
         """
         slots, heads = await self._look(name)
         reasons: list[str] = []
@@ -126,9 +131,11 @@ class Checkpoints:
         return None
 
     async def claim(self, name: str) -> Checkpoint | None:
-        """Loads a checkpoint and saves it again. From then on, every other saver of this name gets `Conflict`. Returns
-        None, without claiming anything, if there is no checkpoint. Raises as `load` and `save`; `Conflict` after
-        `CLAIMS` attempts."""
+        """Load a checkpoint and save it again, so that every other writer of this name gets `Conflict`.
+
+        If there is no checkpoint, this returns None and claims nothing. It raises the errors of `load` and `save`, and
+        `Conflict` only after five attempts.
+        """
         for attempt in range(1, CLAIMS + 1):
             found = await self.load(name)
             if found is None:
@@ -141,7 +148,7 @@ class Checkpoints:
         raise AssertionError("unreachable")
 
     async def forget(self, name: str) -> None:
-        """Deletes all checkpoints of a name. Raises `Conflict` as `save`."""
+        """Delete all checkpoints of a name. Raises `Conflict` as `save` does."""
         slots, _ = await self._look(name)
         changes: list[Put | Delete] = []
         for index, slot in enumerate(slots):
@@ -151,8 +158,6 @@ class Checkpoints:
         for at in range(0, len(changes), MAX_BATCH):
             await self._store.commit(changes[at : at + MAX_BATCH])
         self._slots.pop(name, None)
-
-    # Inside.
 
     async def _written(self, changes: list[Put | Delete]) -> int:
         if len(changes) == 1 and isinstance(put := changes[0], Put) and put.expected is not None:
@@ -175,7 +180,7 @@ class Checkpoints:
         return slots, heads
 
     async def _make_sure(self, name: str, index: int, slot: _Slot) -> None:
-        """Finds out whether a save that failed was stored after all. Raises `Conflict`: another one was."""
+        """Find out whether a failed save was stored after all. Raises `Conflict` if another save was stored."""
         if slot.unsure is None:
             return
         entry = await self._store.get(f"{name}.{index}")
@@ -183,7 +188,7 @@ class Checkpoints:
             found = _slot(entry.revision, entry.value)
             slot.revision, slot.number, slot.chunks = found.revision, found.number, found.chunks
         elif (entry.revision if entry is not None else slot.revision) != slot.revision:
-            raise Conflict(f"checkpoint {name!r}: another saver came first; load before saving again")
+            raise Conflict(f"checkpoint {name!r}: another saver came first. Load it before saving again")
         slot.unsure = None
 
     async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:

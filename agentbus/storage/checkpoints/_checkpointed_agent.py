@@ -1,8 +1,8 @@
-"""Agents with checkpoints: their state is restored before the first message, and saved periodically and at the end.
+"""Restores an agent's state before its first message, and saves it periodically and when the agent stops.
 
-A state belongs to an agent's name in its realm. An agent that starts under that name, on any node, continues from the
-newest checkpoint, and saves it again at once. If two agents of one name run, only the one that started last can save.
-Each save of the other raises `Conflict`, which is counted and logged.
+A state belongs to an agent name in a realm. An agent that starts under that name, on any node, continues from the
+newest checkpoint and saves it again at once. If two agents with one name run, only the one that started last can save.
+Each save of the other agent raises `Conflict`, which is counted and logged.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ class Checkpointed(Protocol):
     """The interface of objects with checkpoints: they return their state, and restore it."""
 
     def snapshot(self) -> bytes | Message:
-        """The state: bytes, or a protobuf message. Must not change anything."""
+        """Return the state as bytes or as a protobuf message. This must have no side effects."""
         ...
 
     def restore(self, state: bytes) -> None:
-        """Takes a state that `snapshot` gave, serialized if it was a message, in another life."""
+        """Restore a state from an earlier `snapshot`. A protobuf message arrives serialized."""
         ...
 
 
 class CheckpointedAgent(Agent):
-    """An agent with `snapshot` and `restore`, whose state is kept for it.
+    """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
     Attributes:
-        checkpoint_bucket: the bucket's name; by default one for all agents of a realm.
-        checkpoint_every_s: seconds between two saves, at least 1; a state that did not change is not saved again.
-        checkpoint_version: the version of the state's format. Raise it when the format changes, and write
+        checkpoint_bucket: The name of the bucket. By default all agents of a realm share one.
+        checkpoint_every_s: Seconds between saves, at least 1. An unchanged state is not saved again.
+        checkpoint_version: The version of the state format. When the format changes, raise it and implement
             `upgrade_checkpoint`.
-        checkpoint_replicas: copies of the bucket in a cluster.
-        checkpoint_bucket_bytes: the size of the bucket: room for two of the largest states of each agent.
+        checkpoint_replicas: The number of copies of the bucket in a cluster.
+        checkpoint_bucket_bytes: The size of the bucket. It needs room for two copies of each agent's largest state.
     """
 
     checkpoint_bucket: ClassVar[str] = "checkpoints"
@@ -60,18 +60,25 @@ class CheckpointedAgent(Agent):
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
-        raise NotImplementedError(f"{type(self).__name__} is a CheckpointedAgent: write snapshot and restore")
+        raise NotImplementedError(
+            f"{type(self).__name__} is a CheckpointedAgent, so it must implement snapshot and restore"
+        )
 
     def restore(self, state: bytes) -> None:
         """See `Checkpointed.restore`."""
-        raise NotImplementedError(f"{type(self).__name__} is a CheckpointedAgent: write snapshot and restore")
+        raise NotImplementedError(
+            f"{type(self).__name__} is a CheckpointedAgent, so it must implement snapshot and restore"
+        )
 
     def upgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
-        """The state that an older release saved, with its `checkpoint_version`, in the present form. None: it is
-        dropped, and the agent starts without a state."""
+        """Convert a state that was saved with an older `checkpoint_version` to the current format.
+
+        Return None to drop the state, so that the agent starts without one.
+        """
         raise CheckpointInvalid(
-            f"it is of version {version}, and {type(self).__name__} has checkpoint_version={self.checkpoint_version}: "
-            "write upgrade_checkpoint(self, state, version): it returns the state in its new form, or None to drop it"
+            f"it is of version {version}, and {type(self).__name__} has "
+            f"checkpoint_version={self.checkpoint_version}. To convert it, write upgrade_checkpoint(self, state, "
+            "version), which returns the state in its new format, or None to drop it"
         )
 
     def downgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
@@ -108,7 +115,7 @@ class CheckpointedAgent(Agent):
 
     @every(TICK_S)
     async def save_when_due(self, ctx: Context) -> None:
-        """Saves if it is time to. A store that is away is tried again at the next tick."""
+        """Save if a save is due. If the store is unavailable, try again at the next tick."""
         if ctx.now() - self.__saved_at < self.checkpoint_every_s:
             return
         try:
@@ -120,15 +127,15 @@ class CheckpointedAgent(Agent):
 
     @on_stop
     async def save_at_the_end(self, ctx: Context) -> None:
-        """Saves for the last time. Raises as `save_checkpoint`."""
+        """Save one last time. Raises the errors of `save_checkpoint`."""
         await self.save_checkpoint(ctx)
 
     async def save_checkpoint(self, ctx: Context) -> None:
-        """Saves now, if the state has changed since the last save.
+        """Save now if the state has changed since the last save.
 
         Raises:
-            Conflict: an agent of this name that started later has saved.
-            StorageFailed: not acknowledged in time.
+            Conflict: An agent with this name that started later has saved.
+            StorageFailed: The write was not acknowledged in time.
         """
         taken = self.snapshot()
         state = taken if isinstance(taken, bytes) else taken.SerializeToString(deterministic=True)

@@ -1,4 +1,4 @@
-"""A checkpoint as the values it is kept in: a head, and chunks when it is larger than one value."""
+"""Encodes a checkpoint as a head, plus chunks if the state is larger than one value."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from ...errors import CheckpointInvalid
 from ...wire.v1 import checkpoints_pb2 as wire
 
 FORMAT = 1
-"""Of this layout. A head of another one is invalid."""
+"""The version of this layout. A head with another format is invalid."""
 HEAD_BYTES = 256
-"""Bytes of a head, at most, beside a state that is in it."""
+"""Maximum bytes of a head, excluding an inline state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +30,7 @@ class Head:
 
 
 def split(state: bytes, *, number: int, version: int, room: int) -> tuple[bytes, tuple[bytes, ...]]:
-    """A head and its chunks, none of more than `room` bytes."""
+    """Split a state into a head and chunks of at most `room` bytes each."""
     small = len(state) + HEAD_BYTES <= room
     chunks = () if small else tuple(state[at : at + room] for at in range(0, len(state), room))
     head = wire.CheckpointHead(
@@ -46,12 +46,12 @@ def split(state: bytes, *, number: int, version: int, room: int) -> tuple[bytes,
 
 
 def read_head(value: bytes, what: str) -> Head:
-    """Decodes a head. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode a head. Raises `CheckpointInvalid` with a message that starts with `what`."""
     head = wire.CheckpointHead()
     try:
         head.ParseFromString(value)
     except DecodeError:
-        raise CheckpointInvalid(f"{what}: its head is no checkpoint's") from None
+        raise CheckpointInvalid(f"{what}: its head is not a valid checkpoint head") from None
     if head.format != FORMAT:
         raise CheckpointInvalid(f"{what}: it is of format {head.format}, this program reads {FORMAT}. Upgrade agentbus")
     return Head(
@@ -65,12 +65,12 @@ def read_head(value: bytes, what: str) -> Head:
 
 
 def joined(head: Head, chunks: Sequence[bytes | None], what: str) -> bytes:
-    """The state that a head and its chunks hold. Raises `CheckpointInvalid`."""
+    """Reassemble and verify the state. Raises `CheckpointInvalid`."""
     if None in chunks:
         raise CheckpointInvalid(f"{what}: chunk {chunks.index(None)} of {head.chunks} is missing")
     state = head.state if not head.chunks else b"".join(chunk for chunk in chunks if chunk is not None)
     if len(state) != head.length:
         raise CheckpointInvalid(f"{what}: it has {len(state)} bytes of {head.length}")
     if hashlib.sha256(state).digest() != head.digest:
-        raise CheckpointInvalid(f"{what}: its digest is not that of what was saved")
+        raise CheckpointInvalid(f"{what}: its digest does not match the saved digest")
     return state

@@ -1,8 +1,8 @@
-"""Leases with fencing tokens: one holder at a time, and a number by which writes of former holders can be refused.
+"""Leases with fencing tokens. A lease has one holder at a time, and its token lets others refuse former holders.
 
-* `Leases`, `Lease`: acquire, hold and release leases, on any store with compare-and-set
-* `LeaseMachine`: makes the decisions; pure
-* `Holder`, `LeaseRecord`, `LeaseConfig`
+* `Leases` and `Lease` acquire, hold and release leases in any store with compare-and-set.
+* `LeaseMachine` is the pure state machine that makes the decisions.
+* `Holder`, `LeaseRecord` and `LeaseConfig` are the values and settings.
 """
 
 from __future__ import annotations

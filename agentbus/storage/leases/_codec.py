@@ -1,4 +1,4 @@
-"""A lease's record as the bytes of its key's value."""
+"""Encodes the stored record of a lease."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from ._model import Holder, LeaseRecord
 
 
 def encode(record: LeaseRecord) -> bytes:
-    """The stored value: the holder of a lease."""
     holder = record.holder
     return wire.LeaseRecord(
         name=holder.name,

@@ -1,4 +1,4 @@
-"""Finds out whether the holder of a lease has ended: by the peers' view, and by asking the broker for its node."""
+"""Detects that the holder of a lease has ended, from the peer view and from the broker's subscriptions."""
 
 from __future__ import annotations
 
@@ -12,14 +12,16 @@ from ._model import Holder
 
 
 class HolderLiveness:
-    """Watches the holder of one lease, for ``Leases(judge=...)``; it is called at each look. A wrong verdict costs a
-    change of the holder, and no more: the former one's token is refused.
+    """Checks whether the holder of one lease has ended, so that a takeover need not wait for the lease to go stale.
+
+    Pass it as ``Leases(judge=...)``, which calls it at each poll. A wrong verdict only causes a change of holder,
+    because the former holder's token is refused.
 
     Args:
-        port: asks the broker.
-        peers: the living agents, as far as this node knows.
-        looks: after so many looks in a row at which nobody listened on a node, it has ended. A node that has lost its
-            link for a moment should be back before.
+        port: Sends the probes to the broker.
+        peers: The agents that this node knows to be alive.
+        looks: A node counts as ended after this many consecutive polls find no subscriber for it. Choose enough polls
+            for a node to reconnect after a short outage.
     """
 
     def __init__(self, port: Port, peers: PeerView, *, looks: int) -> None:
@@ -27,14 +29,14 @@ class HolderLiveness:
         self._peers = peers
         self._looks = looks
         self._holder: Holder | None = None
-        self._seen = False  # by the peers' view
-        self._nobody = False  # listened when it was asked last
+        self._seen = False  # whether the peer view showed the holder
+        self._nobody = False  # whether the last probe found no subscriber
         self._gone = 0
 
     def __call__(self, holder: Holder) -> bool:
-        """Whether it has ended."""
+        """Return whether the holder has ended."""
         bus = self._port.bus
-        if holder.node == bus.node:  # in this life it gives the lease back itself
+        if holder.node == bus.node:  # a holder in this process releases the lease itself
             return holder.epoch < bus.epoch
         if holder != self._holder:
             self._holder, self._seen, self._nobody, self._gone = holder, False, False, 0
@@ -52,5 +54,5 @@ class HolderLiveness:
         def nobody() -> None:
             self._nobody = self._holder == holder
 
-        with suppress(AgentBusError):  # there is no link: nothing is known
+        with suppress(AgentBusError):  # without a connection, nothing is known
             self._port.notify(self._port.bus.inbox_of(holder.node, holder.epoch), Pace(), nobody)

@@ -20,6 +20,7 @@ from itertools import count
 from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
+from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...transports._stream_specs import default
 from .._bucket import Bucket
@@ -93,7 +94,7 @@ class RealmLocks:
 
     @asynccontextmanager
     async def hold(self, name: str, wanted: Callable[[], bool]) -> AsyncGenerator[Callable[[], bool]]:
-        """Waits for a lock while it is `wanted`. Yields a function that returns whether the lock is held.
+        """Wait for a lock while it is `wanted`. Yield a function that returns whether the lock is held.
 
         If the caller is cancelled, the lock is not released and goes stale, because its work may still be running.
 
@@ -123,15 +124,16 @@ class RealmLocks:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CONFIG.ask_s):
                     await store.tried.wait()
-        pause_s = FIRST_POLL_S
+        doublings = 0
         while wanted() and lease.token is None:
             if self._bus.closed:
                 raise Closed("the node has stopped")
             store.check()
+            pause_s = backoff_s(doublings, FIRST_POLL_S)
             with suppress(DeadlineExceeded):
                 await lease.held(timeout_s=pause_s)
             if pause_s < CONFIG.poll_s:  # most handlers are quick, so the first polls come early
-                pause_s *= 2
+                doublings += 1
                 lease.nudge()
 
     async def let_others_in(self) -> None:
@@ -161,11 +163,12 @@ class _Holders:
 
 
 class _ExpiringStore:
-    """The store of one lease. It releases the lease with an empty value that expires, because a deletion would stay in
-    the bucket for every key that was ever used.
+    """Stores one lease, and releases it with an empty value that expires.
+
+    A deletion marker would stay in the bucket for every key that was ever used.
 
     Attributes:
-        tried: is set when another holder was seen, or a write has ended.
+        tried: Set when another holder was seen, or when a write has finished.
     """
 
     def __init__(self, bucket: Bucket) -> None:
@@ -214,7 +217,7 @@ class _ExpiringStore:
 
 
 def _canonical(key: object) -> str:
-    """Spells a key so that equal keys give the same string in every process."""
+    """Format a key so that equal keys give the same string in every process."""
     match key:
         case str():
             return ascii(str.__str__(key))
@@ -242,7 +245,7 @@ def _canonical(key: object) -> str:
 
 
 def _canonical_number(number: Decimal) -> str:
-    """Spells a whole number as an `int` is spelled, and any other number without trailing zeros."""
+    """Format a whole number like an `int`, and any other number without trailing zeros."""
     if not number.is_finite():
         return str(number)
     if number.is_zero() or (number.adjusted() < _MAX_DIGITS and number == number.to_integral_value()):

@@ -1,17 +1,17 @@
-"""One lease, from the point of view of an agent that holds it or waits for it. Pure.
+"""The state machine of one lease, for an agent that holds it or waits for it. Pure.
 
-`handle` takes an event and the time, and returns what to do; at most one `Read`, `Write` or `Erase` is under way, and
-each is to be answered. Time is the observer's own, monotonic: no clock is ever compared with another's.
+`handle` takes an event and the time, and returns effects. At most one `Read`, `Write` or `Erase` is pending, and each
+must be answered. All times come from the observer's own monotonic clock, so clocks are never compared.
 
 Invariants:
 
-* Every write is a compare-and-set on a revision that was read or written before. Of two writers, one wins. Tokens (the
-  revision at acquisition) grow from holder to holder.
-* A holder that can't renew keeps the lease, because no other agent can write to the store either. It notices that it
-  has lost the lease when it reads another's record, or when a write is refused. Until then, its writes elsewhere must
-  be refused there, by the token. `sure` tells whether another agent could have taken the lease meanwhile.
-* A lease is taken when it is free, when its holder has ended, or when its revision has not changed for `stale_s`: the
-  greater value of the holder and the observer. Time in which the store did not answer counts for one gap at most.
+* Every write is a compare-and-set on a revision that was read or written before, so only one of two writers wins.
+  Tokens (the revision at acquisition) increase from holder to holder.
+* A holder that cannot renew keeps the lease, because no other agent can write to the store either. It notices the loss
+  of the lease when it reads another holder's record, or when a write is refused. Until then, other systems must refuse
+  its writes by their token. `sure` reports whether another agent could have taken the lease.
+* A lease is taken when it is free, when its holder has ended, or when its revision has not changed for `stale_s` (the
+  larger of the holder's and the observer's setting). An outage of the store counts for at most `gap_s`.
 
 Reference: fencing tokens as in Kleppmann, "How to do distributed locking" (2016); the observer's own clock as in
 Kubernetes' leader election.
@@ -41,22 +41,22 @@ from ._model import (
 )
 
 LEAST_S = 0.001
-"""The least time between two checks, seconds."""
+"""Minimum seconds between checks."""
 
 
 class LeaseMachine:
-    """Decides for one key.
+    """Decides when to acquire, renew and release the lease of one key.
 
     Args:
-        me: the agent that wants the lease, with its epoch.
-        config: the settings.
-        now: seconds.
+        me: The agent that wants the lease, with its epoch.
+        config: The lease settings.
+        now: The current time in seconds.
 
     Attributes:
-        token: the fencing token while the lease is held, else None.
-        holder: the holder when it was last read or written, or None.
-        revision: the revision of the key then.
-        wanted: whether the agent wants the lease.
+        token: The fencing token while the lease is held, otherwise None.
+        holder: The holder at the last read or write, or None.
+        revision: The revision of the key at that time.
+        wanted: Whether the agent wants the lease.
     """
 
     def __init__(self, me: Holder, config: LeaseConfig, now: float) -> None:
@@ -73,16 +73,18 @@ class LeaseMachine:
         self._doubt = False  # a write was not answered: the key has to be read
         self._unchanged_s = 0.0
         self._looked_s: float | None = None
-        self._takeable_s: float | None = None  # since when it could be had
+        self._takeable_s: float | None = None  # since when the lease has been available
         self._confirmed_s = now
 
     def next_deadline(self) -> float | None:
-        """When to `handle` a `Tick`, None while an answer is awaited or nothing is wanted."""
+        """Return when the next `Tick` is due, or None while an operation is pending or the lease is not wanted."""
         return None if self._asked is not None else self._due_s
 
     def sure(self, now: float) -> bool:
-        """Whether no other agent can have found the lease stale yet: it was confirmed less than `stale_s` ago. (An
-        agent that was declared dead may have lost it all the same.)"""
+        """Return whether the lease was confirmed less than `stale_s` ago, so that nobody can have found it stale.
+
+        An agent that was declared dead may have lost the lease nevertheless.
+        """
         return self.token is not None and now - self._confirmed_s < self.config.stale_s
 
     def handle(self, event: Event, now: float) -> list[Effect]:
@@ -156,7 +158,7 @@ class LeaseMachine:
                 self._doubt = self._doubt or not isinstance(asked, Read)
                 self._due_s = now + self.config.retry_s
             case _:
-                raise TypeError(f"{event!r} is no event of a lease")
+                raise TypeError(f"{event!r} is not a lease event")
         if self._again and self.token is None and self.wanted:
             self._due_s = now
         self._again = False
@@ -183,18 +185,18 @@ class LeaseMachine:
         if held is not None:
             if found.record is not None and mine and found.record.token_at(found.revision) == held:
                 self.revision, self._confirmed_s = found.revision, now
-                self._due_s = now  # renew, or give back, at the revision that is known now
+                self._due_s = now  # renew or release at the revision just read
                 return []
             self.token = None
             self._note(found, now)
             self._due_s = now + self.config.poll_s if self.wanted else None
             return [Lost(f"{found.record.holder} has it" if found.record else "it is gone")]
         self._note(found, now)
-        # Step 2: it is not wanted any more. A write without an answer may have acquired it all the same: give it back.
+        # Step 2: the lease is not wanted any more. Release it if an unacknowledged write acquired it.
         if not self.wanted:
             self._due_s = None
             return [self._ask(Erase(expected=found.revision))] if mine else []
-        # Step 3: take it, or look again later.
+        # Step 3: take the lease, or poll again later.
         if not self._may_take(found, mine, now):
             waits_s = self.config.poll_s
             if self._takeable_s is not None:
@@ -216,7 +218,7 @@ class LeaseMachine:
         self.holder = found.record.holder if found.record else None
 
     def _may_take(self, found: Found, mine: bool, now: float) -> bool:
-        """Free, ours from a write that was not answered or an instance before, of a life that is over, or stale."""
+        """Return whether the lease is free, stale, already ours, or held by a holder that has ended."""
         stale_s = max(self.config.stale_s, found.record.stale_s if found.record else 0.0)
         if mine or self._unchanged_s >= stale_s:
             return True

@@ -1,4 +1,4 @@
-"""The values of leases: holders, records, events and effects. Frozen."""
+"""Immutable settings, records, events and effects of leases."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from ..._validation import check_duration
 from ...errors import ConfigurationError
 
 LONGEST_ELECTION_S = 10.0
-"""Seconds that a stream may be without a leader, by which no live holder may lose a lease."""
+"""Seconds that a stream may be without a leader. A live holder must not lose its lease during that time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseConfig:
-    """The settings of leases.
+    """The settings of leases. All values are in seconds.
 
     Attributes:
-        renew_s: seconds between two renewals. Several fit into `stale_s`: at most a quarter of it.
-        poll_s: seconds between two checks by an agent that waits for a lease.
-        stale_s: seconds without a change of the revision, by the clock of the waiting agent, after which it takes the
-            lease over. More than the longest election (10 s) and one renewal.
-        gap_s: the most that the time between two successful checks counts for `stale_s`. While the store is not
-            available, the holder can't renew. By default twice the longer of `poll_s` and `renew_s`.
-        retry_s: seconds until an operation without an answer is repeated.
-        ask_s: the timeout of one operation of the store, seconds.
-        ttl_s: seconds after which the server deletes the key of a lease that is not renewed: garbage collection
-            only, whole seconds, more than `stale_s`. None: never.
+        renew_s: The interval between renewals, at most a quarter of `stale_s`.
+        poll_s: The interval at which a waiting agent checks the lease.
+        stale_s: A waiting agent takes the lease over when the revision has not changed for this long by its own clock.
+            It must exceed the longest leader election (10 s) plus one renewal.
+        gap_s: The maximum that the time between two successful checks counts towards `stale_s`, because the holder
+            cannot renew while the store is unavailable. The default is twice the larger of `poll_s` and `renew_s`.
+        retry_s: The pause before an unacknowledged operation is repeated.
+        ask_s: The timeout of one store operation.
+        ttl_s: The time after which the server deletes a lease that is not renewed, or None for never. This is only
+            garbage collection. It must be a whole number above `stale_s`.
     """
 
     renew_s: float = 3.0
@@ -40,11 +40,11 @@ class LeaseConfig:
         for field in fields(self):
             check_duration(field.name, getattr(self, field.name) or 0.0)
         if min(self.renew_s, self.poll_s, self.retry_s, self.ask_s) <= 0:
-            raise ConfigurationError(f"{self}: renew_s, poll_s, retry_s and ask_s are seconds above 0")
+            raise ConfigurationError(f"{self}: renew_s, poll_s, retry_s and ask_s must be above 0")
         if self.stale_s <= LONGEST_ELECTION_S + self.renew_s:
             raise ConfigurationError(
-                f"stale_s={self.stale_s}: use more than the longest election, {LONGEST_ELECTION_S:g} s, and one "
-                f"renewal, {self.renew_s:g} s, together: or a live holder can lose its lease"
+                f"stale_s={self.stale_s} is so short that a live holder can lose its lease. Use more than the "
+                f"longest election ({LONGEST_ELECTION_S:g} s) plus one renewal ({self.renew_s:g} s)"
             )
         if self.renew_s * 4 > self.stale_s:
             raise ConfigurationError(f"renew_s={self.renew_s}: use at most a quarter of stale_s={self.stale_s}")
@@ -68,12 +68,12 @@ class Holder:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseRecord:
-    """The value of a lease's key.
+    """The stored value of a lease.
 
     Attributes:
-        holder: the holder.
-        token: the revision at acquisition; 0 in the write that acquires it, as its revision was not known yet.
-        stale_s: the holder's `LeaseConfig.stale_s`; 0: not known.
+        holder: The current holder.
+        token: The revision at acquisition. It is 0 in the acquiring write, whose revision is not known in advance.
+        stale_s: The holder's `LeaseConfig.stale_s`, or 0 if it is unknown.
     """
 
     holder: Holder
@@ -97,12 +97,12 @@ class Want:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """The lease is not wanted any more: it is given back."""
+    """The lease is not wanted any more, and should be released."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nudge:
-    """Something has happened that may concern the lease: check it now."""
+    """The lease may have changed, and should be checked now."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,12 +112,12 @@ class Tick:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """The answer to `Read`, from the leader.
+    """The result of a `Read`, from the stream's leader.
 
     Attributes:
-        record: None if the lease is free.
-        revision: 0 when there is no record.
-        over: whether the holder has ended: it failed, was replaced, or is quarantined.
+        record: The stored record, or None if the lease is free.
+        revision: The record's revision, or 0 if there is no record.
+        over: Whether the holder has failed, was replaced, or is quarantined.
     """
 
     record: LeaseRecord | None
@@ -127,19 +127,19 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The answer to `Write` or `Erase`: it was done, at this revision."""
+    """A `Write` or `Erase` succeeded at this revision."""
 
     revision: int
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The answer to `Write` or `Erase`: the revision was another; nothing was done."""
+    """A `Write` or `Erase` was refused because the key had another revision."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """The answer to any of them: none came. A write may have been done, or not."""
+    """An operation got no response. A write may or may not have been stored."""
 
 
 Event = Want | Leave | Nudge | Tick | Found | Done | Refused | Unknown
@@ -154,7 +154,7 @@ class Read:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Write:
-    """Compare-and-set; `expected` 0: there is none. Answer with `Done`, `Refused` or `Unknown`."""
+    """Write if the revision is `expected` (0 for a new key). Answer with `Done`, `Refused` or `Unknown`."""
 
     record: LeaseRecord
     expected: int

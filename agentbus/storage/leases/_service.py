@@ -1,6 +1,7 @@
-"""Leases: carries out the effects of `LeaseMachine` on a store, with one task for each lease that is wanted.
+"""Runs the effects of `LeaseMachine` against a store, with one task for each wanted lease.
 
-The store must read from its leader and write by compare-and-set. While it is not available, no holder loses its lease.
+The store must read from its leader and write by compare-and-set. No holder loses its lease while the store is
+unavailable.
 """
 
 from __future__ import annotations
@@ -47,8 +48,7 @@ class LeaseEntry(Protocol):
 
 
 class LeaseStore(Protocol):
-    """The interface of a store for leases, such as `agentbus.storage.Bucket`: reads from the leader,
-    compare-and-set."""
+    """A store for leases, such as `agentbus.storage.Bucket`. It must offer leader reads and compare-and-set."""
 
     async def get(self, key: str) -> LeaseEntry | None: ...
     async def create(self, key: str, value: bytes, *, ttl_s: float | None = None) -> int: ...
@@ -57,15 +57,15 @@ class LeaseStore(Protocol):
 
 
 Judge = Callable[[Holder], bool]
-"""Whether the life of a holder is over: it has failed, was superseded by a later one, or is quarantined."""
+"""Returns whether a holder has failed, was superseded by a later epoch, or is quarantined."""
 
 
 class Lease:
-    """One lease that is wanted, or held.
+    """One lease that an agent wants or holds. Get it from `Leases.lease` or `Leases.acquire`.
 
     Attributes:
-        key: its key in the store.
-        lost: set when it was held and is not any more; cleared when it is held again.
+        key: The key of the lease in the store.
+        lost: An event that is set when the lease is lost or released, and cleared when it is acquired again.
     """
 
     def __init__(self, leases: Leases, key: str, machine: LeaseMachine) -> None:
@@ -80,7 +80,7 @@ class Lease:
 
     @property
     def token(self) -> int | None:
-        """The fencing token while it is held."""
+        """The fencing token while the lease is held, otherwise None."""
         return self._machine.token
 
     @property
@@ -90,11 +90,11 @@ class Lease:
 
     @property
     def sure(self) -> bool:
-        """Whether it is held, and no other agent can have found it stale yet."""
+        """Whether the lease is held, and no other agent can have found it stale yet."""
         return self._machine.sure(asyncio.get_running_loop().time())
 
     async def held(self, *, timeout_s: float) -> int:
-        """Waits until it is held and returns the token. Raises `DeadlineExceeded`."""
+        """Wait until the lease is held, and return the token. Raises `DeadlineExceeded`."""
         check_duration("timeout_s", timeout_s)
         try:
             async with asyncio.timeout(timeout_s):
@@ -108,20 +108,20 @@ class Lease:
         return self.token
 
     def want(self, *, patience_s: float = 0.0) -> None:
-        """Wants it, or wants it with another patience."""
+        """Start trying to acquire the lease, or change `patience_s`, the delay before an available lease is taken."""
         check_duration("patience_s", patience_s)
         self._tell(Want(patience_s=patience_s))
 
     def leave(self) -> None:
-        """Gives it back, or wants it no more; returns at once."""
+        """Start to release the lease, or stop trying to acquire it. This returns at once."""
         self._tell(Leave())
 
     def nudge(self) -> None:
-        """Has it looked at now, if it is waited for."""
+        """Check the lease now if this agent is waiting for it."""
         self._tell(Nudge())
 
     async def release(self, *, timeout_s: float = 2.0) -> None:
-        """Gives it back; returns when it is not held, or when the time is over: then it goes stale."""
+        """Release the lease and wait for the result. After the timeout, the lease is left to go stale."""
         self.leave()
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -129,16 +129,14 @@ class Lease:
                     await self.lost.wait()
 
     async def withdraw(self, *, timeout_s: float = 2.0) -> None:
-        """Like `release`, but also waits for a write that may still acquire the lease, and gives that lease back."""
+        """Like `release`, but also wait for a pending write that may acquire the lease, and release that lease too."""
         self.leave()
         if self._task is not None:
             await asyncio.wait([self._task], timeout=timeout_s)
 
     def sure_for(self, seconds: float) -> bool:
-        """Whether it is held, and no other agent can find it stale within that time."""
+        """Return whether the lease is held, and no other agent can find it stale within `seconds`."""
         return self._machine.sure(asyncio.get_running_loop().time() + seconds)
-
-    # -- inside ----------------------------------------------------------------------------------------------------
 
     def _tell(self, event: Event) -> None:
         if self._leases.closed and self.token is None:
@@ -163,7 +161,7 @@ class Lease:
     async def _drive(self) -> None:
         loop = asyncio.get_running_loop()
         machine = self._machine
-        due_s = loop.time()  # a timer may fire a little early, by the clock's resolution: then it is that time
+        due_s = loop.time()  # a timer may fire slightly early, so time never counts as less than this
         while True:
             events, self._events = self._events or [Tick()], []
             self._wake.clear()
@@ -199,20 +197,19 @@ class Lease:
 
 
 class Leases:
-    """The leases that one agent wants or holds, in one store.
+    """The leases that one agent wants or holds in one store.
 
     Args:
-        store: the store.
-        me: the holder.
-        config: the settings.
-        judge: returns whether a holder has ended. By default never: then leases are taken over when they are released
-            or go stale.
-        on_acquired: called with key and token.
-        on_lost: called with key and the reason.
+        store: The store that holds the leases.
+        me: The identity of this holder.
+        config: The lease settings.
+        judge: Returns whether a holder has ended. Without it, a lease is taken over only when it is released or stale.
+        on_acquired: Called with the key and the token.
+        on_lost: Called with the key and the reason.
 
     Attributes:
-        closed: whether they are closed: no lease can be acquired any more.
-        full: whether the store has no room for a lease.
+        closed: Whether this object is closed, so that no lease can be acquired.
+        full: Whether the store has no room for a lease.
     """
 
     def __init__(
@@ -244,14 +241,14 @@ class Leases:
         await self.close()
 
     def lease(self, key: str) -> Lease:
-        """The lease of that key; not wanted yet when it is new."""
+        """Return the lease of a key, without trying to acquire it."""
         if key not in self._leases:
             now = asyncio.get_running_loop().time()
             self._leases[key] = Lease(self, key, LeaseMachine(self.me, self.config, now))
         return self._leases[key]
 
     async def acquire(self, key: str, *, timeout_s: float = 30.0) -> Lease:
-        """Wants a lease and returns when it is held. Raises `DeadlineExceeded`: it is not wanted any more then."""
+        """Acquire a lease. After the timeout, stop trying and raise `DeadlineExceeded`."""
         lease = self.lease(key)
         lease.want()
         try:
@@ -273,7 +270,7 @@ class Leases:
         await self.abandon()
 
     async def abandon(self) -> None:
-        """Ends without releasing the leases: they go stale."""
+        """Close without releasing the leases, which then go stale."""
         self.closed = True
         tasks = [task for lease in self._leases.values() if (task := lease.end()) is not None]
         if tasks:
@@ -293,7 +290,7 @@ class Leases:
             self._on_lost(lease.key, reason)
 
     async def ask(self, key: str, effect: Effect) -> Event:
-        """Has the store do it, within `ask_s`."""
+        """Run one effect against the store, with the timeout `ask_s`."""
         try:
             async with asyncio.timeout(self.config.ask_s):
                 answer = await self._ask(key, effect)
@@ -326,7 +323,7 @@ class Leases:
                 await self._store.delete(key, revision=effect.expected)
                 return Done(0)
             case _:
-                raise TypeError(f"{effect!r} asks nothing of a store")
+                raise TypeError(f"{effect!r} is not a store operation")
 
     def _over(self, record: LeaseRecord) -> bool:
         return self._judge is not None and self._judge(record.holder)

@@ -1,15 +1,15 @@
-"""Turns that outlive their process: the answers of ``@rpc(..., durable=True)``.
+"""Durable turns, which outlive their process. They implement ``@rpc(..., durable=True)``.
 
-Each part of the answer, and the result of each step, is written to a journal in the realm's storage. If the process of
-a turn dies, another one that hosts the agent runs the handler again from its start. What the journal has is not done
-again.
+Each chunk of the reply and the result of each step are written to a journal in the realm's storage. If the process
+dies, another process that hosts the agent runs the handler again from the start. Work that is in the journal is not
+repeated.
 
-* `step_in_pieces`: a step whose result comes bit by bit
-* `lasting_id`: an id for a request that is answered once, whichever process makes it
-* `sub_turn`: the same for a request that is cancelled with the turn that has made it
-* `TurnInterrupted`, `TurnLost`, `TurnNotFound`: their errors
+* `step_in_pieces` runs a step that streams its result.
+* `lasting_id` returns an id for a request that is answered only once, whichever process sends it.
+* `sub_turn` does the same for a request that is cancelled together with the turn that sent it.
+* `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
-`Node.follow`, `Node.cancel` and `Context.step` do the rest.
+See also `Node.follow`, `Node.cancel` and `Context.step`.
 """
 
 from __future__ import annotations

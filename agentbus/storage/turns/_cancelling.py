@@ -20,7 +20,7 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
 
 
 async def _agent_of(port: Port, turn: str) -> str:
-    """The agent that does a turn. Raises `TurnNotFound`."""
+    """Return the name of the agent that runs a turn. Raises `TurnNotFound`."""
     bucket = await port.bus.shared(Shelf).bucket()
     keys = await bucket.keys(f"{key_of('*', turn)}.0")
     if not keys:

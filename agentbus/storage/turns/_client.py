@@ -1,4 +1,4 @@
-"""What `agentbus.agents` and `Node` take from this package: the descriptor, and how to follow and to end a turn."""
+"""The entry points that `agentbus.agents` and `Node` use to declare, follow and cancel durable turns."""
 
 from __future__ import annotations
 
@@ -33,5 +33,5 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
 def _checked(turn: str) -> str:
     check_text(turn, "turn")
     if not turn:
-        raise SubjectError("the id of a turn is empty: use that of an answer, within its block")
+        raise SubjectError("the id of the turn is empty. Read an answer's id inside its `async with` block")
     return turn

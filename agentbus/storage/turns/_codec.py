@@ -1,4 +1,4 @@
-"""The journal of a turn as stored bytes. Encoded entries, one behind the other, after `HEAD`, are a value of it."""
+"""Encodes the journal of a turn. A stored value is `HEAD` followed by concatenated entries."""
 
 from __future__ import annotations
 
@@ -30,11 +30,10 @@ __all__ = [
 FORMAT = 1
 """The format that is written. Raise it when older releases would misread the new one."""
 HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
-"""The beginning of each value."""
+"""The prefix of each stored value."""
 
 
 def encode(entry: Entry) -> bytes:
-    """The bytes of an entry."""
     wire = TurnRecord.Entry()
     match entry:
         case Taken():
@@ -57,24 +56,21 @@ def encode(entry: Entry) -> bytes:
 
 
 def decode(value: bytes, what: str) -> tuple[Entry, ...]:
-    """The entries of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode the entries of a stored value. Raises `CheckpointInvalid` with a message that starts with `what`."""
     try:
         read = TurnRecord.FromString(value)
     except DecodeError:
         raise CheckpointInvalid(f"{what}: its journal is damaged") from None
     if read.format != FORMAT:
         raise CheckpointInvalid(
-            f"{what}: its journal has format {read.format}, and this release of agentbus reads {FORMAT}: use the newest"
+            f"{what}: its journal has format {read.format}, but this release of agentbus reads format {FORMAT}. "
+            "Use the newest release"
         )
     return tuple(_entry(wire, what) for wire in read.entries)
 
 
 def encode_outcome(value: Any) -> bytes:
-    """What a step has returned, or its error, in bytes.
-
-    Raises:
-        TypeError: it can't be stored.
-    """
+    """Encode the return value or error of a step. Raises `TypeError` if the value cannot be stored."""
     if isinstance(value, BaseException):
         return StepOutcome(failure=to_failure(value)).SerializeToString()
     if isinstance(value, bytes):
@@ -86,16 +82,16 @@ def encode_outcome(value: Any) -> bytes:
         return StepOutcome(json=json.dumps(value)).SerializeToString()
     except (TypeError, ValueError, RecursionError) as error:
         raise TypeError(
-            f"a step can't keep what it returned, {type(value).__name__} ({error}): return None, numbers, text, bytes, "
-            "a protobuf message, or lists and dictionaries of what JSON has"
+            f"the result of a step cannot be stored: {type(value).__name__} ({error}). Return None, numbers, "
+            "text, bytes, a protobuf message, or lists and dictionaries of JSON values"
         ) from None
 
 
 def decode_outcome(outcome: bytes, what: str) -> Any:
-    """The value, as all runs of the handler get it: a tuple becomes a list, say. An error is returned, not raised.
+    """Decode an outcome in the form that every run of the handler gets. For example, a tuple becomes a list.
 
-    Raises:
-        CheckpointInvalid: it can't be read; `what` begins the text.
+    A stored error is returned, not raised. An unreadable outcome raises `CheckpointInvalid` with a message that starts
+    with `what`.
     """
     read = StepOutcome.FromString(outcome)
     match read.WhichOneof("kind"):
@@ -107,7 +103,7 @@ def decode_outcome(outcome: bytes, what: str) -> Any:
                 return message_factory.GetMessageClass(found).FromString(read.message.message)
             except (KeyError, DecodeError):
                 text = f"{what} has returned a {read.message.type}, which can't be read here"
-                raise CheckpointInvalid(f"{text}: import its module where the agent is defined") from None
+                raise CheckpointInvalid(f"{text}. Import its module where the agent is defined") from None
         case "failure":
             return _error(read.failure)
         case _:

@@ -1,4 +1,4 @@
-"""The context of a handler whose turn outlives its process."""
+"""The handler context of a durable turn, which records steps in the journal and replays them."""
 
 from __future__ import annotations
 
@@ -17,26 +17,28 @@ from ._machine import Begun, Course, Done, Step, SubTurn
 T = TypeVar("T")
 
 _within: ContextVar[str] = ContextVar("agentbus_step", default="")
-"""The step that is being done: one within it is known by both, as the next process may not come to it again."""
+"""The path of the running step. A nested step's name includes it, because a replay may skip the outer step."""
 
 
 async def step_in_pieces(
     ctx: Context, name: str, function: Callable[..., AsyncIterator[T]], *args: Any, again: T | None = None
 ) -> AsyncGenerator[T, None]:
-    """A step whose result comes bit by bit, the words of a model say. Each piece is there at once, and all are stored
-    when the last has come. In a turn that is not durable, it only calls the function.
+    """Run a step that streams its result, such as the words of a model.
+
+    Each piece is yielded at once, and all pieces are stored when the last one has arrived. In a turn that is not
+    durable, this only calls the function.
 
     Args:
-        ctx: of the handler.
-        name: as for `Context.step`.
-        function: returns the pieces: values as `Context.step` takes them.
-        args: its arguments.
-        again: comes first if a process has died during this step, after readers had got parts. The function is called
-            again then, and may say something else: tell them. None: it gives the same pieces again, because another
-            agent keeps them, and readers get the rest of them.
+        ctx: The handler's context.
+        name: The name of the step, as for `Context.step`.
+        function: Yields the pieces, which are values that `Context.step` can store.
+        args: The arguments of the function.
+        again: A marker that is yielded first if a process died during this step after readers had received chunks. The
+            function is then called again and may produce different pieces. Use None if the function repeats the same
+            pieces, because another agent stores them. Readers then receive only the remaining pieces.
 
     Raises:
-        AgentBusError: as `Context.step`.
+        AgentBusError: See `Context.step`.
     """
     found = ctx.pieces(name, function, args, again) if isinstance(ctx, TurnContext) else function(*args)
     async with aclosing(cast("AsyncGenerator[T, None]", found)) as pieces:
@@ -45,13 +47,14 @@ async def step_in_pieces(
 
 
 def lasting_id(ctx: Context, name: str) -> str:
-    """An id for a request to an agent that answers each id once, by ``@rpc(..., durable=lambda asked: asked.id)``. Each
-    call has another one. When another process comes to the call again, the id is the same. It begins with the name of
-    this agent and a colon. Empty in a turn that is not durable.
+    """Return a stable id for a request to an ``@rpc(..., durable=lambda asked: asked.id)``, which answers each id once.
+
+    Each call returns a different id, but a process that replays the call gets the same id again. The id starts with
+    this agent's name and a colon. It is empty in a turn that is not durable.
 
     Args:
-        ctx: of the handler.
-        name: of the request; as for `Context.step`.
+        ctx: The handler's context.
+        name: The name of the request, as for `Context.step`.
     """
     return ctx.lasting_id(name) if isinstance(ctx, TurnContext) else ""
 
@@ -60,13 +63,13 @@ def lasting_id(ctx: Context, name: str) -> str:
 def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
     """Like `lasting_id`, for work that is useless without this turn: ``with sub_turn(ctx, "translate") as id: ...``.
 
-    Send the request and read its whole answer in the block. If this turn ends before the block has finished, because it
-    is cancelled, fails or stops reading, the other agent's turn is cancelled. It is not cancelled when this turn only
-    moves to another process.
+    Send the request and read its whole answer in the block. If this turn is cancelled, fails or stops reading before
+    the block has finished, the other agent's turn is cancelled. It is not cancelled when this turn only moves to
+    another process.
 
     Args:
-        ctx: of the handler.
-        name: of the request; as for `Context.step`.
+        ctx: The handler's context.
+        name: The name of the request, as for `Context.step`.
     """
     if isinstance(ctx, TurnContext):
         yield from ctx.sub_turn(name)
@@ -84,7 +87,7 @@ def _doing(step: Step) -> Generator[None, None, None]:
 
 
 class TurnContext(Context):
-    """As the request's: its sender is who has asked, and its message id is the turn's."""
+    """The context of a durable turn. Its sender is the original requester, and its message id is the turn's id."""
 
     __slots__ = ("_asked", "_course", "_journal")
 
@@ -128,7 +131,7 @@ class TurnContext(Context):
         self._course.sub_turns.discard(turn)
 
     def _id_of(self, step: Step) -> str:
-        # The turn's own id may be used again for another turn, when this one is forgotten. The event's is not.
+        # The turn's id may be reused once the journal is gone. The id of the event is never reused.
         return f"{super().message_id} {step.name} {step.number}"
 
     async def step(self, name: str, function: Callable[..., Any], *args: Any) -> Any:
@@ -173,7 +176,7 @@ class TurnContext(Context):
         await self._keep(step, found)
 
     async def _keep(self, step: Step, value: Any) -> Any:
-        """Stores what a step has returned, or its error, and returns or raises it as the next process will."""
+        """Store the result or error of a step, and return or raise it exactly as a replay would."""
         try:
             outcome = encode_outcome(value)
             self._journal.add(Done(step, outcome))

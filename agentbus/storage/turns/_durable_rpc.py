@@ -1,5 +1,8 @@
-"""What ``@rpc(..., durable=True)`` makes of a generator: an `@rpc` that stores the request and reads the answer from
-the turn's journal, and a durable `@on` that does the turn. So all nodes that host the agent share its turns."""
+"""Turns a generator with ``@rpc(..., durable=True)`` into two handlers.
+
+An `@rpc` stores the request and streams the reply from the turn's journal. A durable `@on` runs the turn. All nodes
+that host the agent therefore share its turns.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +31,13 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 ATTEMPTS = 10
-"""Processes that a turn may have. The last one only ends it."""
+"""Maximum deliveries of a turn. The last delivery only marks the turn as failed."""
 READERS = 4096
-"""Requesters that may read the answers of one behavior at once."""
+"""Maximum concurrent readers of the replies of one behavior."""
 
 
 class DurableRpc(Rpc[Q, R]):
-    """The descriptor: see `Rpc`. `durable`: as for `rpc`."""
+    """The `Rpc` descriptor of a durable handler. See `rpc` for `durable`."""
 
     def __init__(
         self,
@@ -69,9 +72,9 @@ class DurableRpc(Rpc[Q, R]):
 
 
 async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], turn: str) -> Parts[R]:
-    """Stores a request, and returns the parts of its answer."""
+    """Store a request, and return a reader for its reply."""
     shelf = ctx._port().bus.shared(Shelf)  # pyright: ignore[reportPrivateUsage]
-    turn = turn or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"  # a foreign client has no id
+    turn = turn or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"  # a plain NATS client sends no id
     asked = TurnAsked(
         format=FORMAT,
         id=turn,
@@ -96,7 +99,7 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
 
 
 def _announce(ctx: Context, turn: Signs.Turn) -> None:
-    """Tells the caller which journal has the answer. An empty `turn` means that the error which follows is final."""
+    """Send the caller the id of the journal with the reply. An empty `turn` means that the next error is final."""
     send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(turn=turn))  # pyright: ignore[reportPrivateUsage]
 
 
@@ -106,21 +109,23 @@ async def _begin(ctx: Context, shelf: Shelf, turn: str) -> None:
         await journal.begin()
     except Unauthorized as error:
         raise Unauthorized(
-            f"node {ctx.node!r} may not keep turns of the agent {ctx.me!r}: let agents write the keys below their own "
-            f"names, by `agentbus realm change DIR --bucket {BUCKET}`"
+            f"node {ctx.node!r} may not keep turns of the agent {ctx.me!r}. Let agents write the keys under their "
+            f"own names with `agentbus realm change DIR --bucket {BUCKET}`"
         ) from error
 
 
 def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
-    """The behavior that does the turns of an `@rpc`."""
+    """Build the durable event handler that runs the turns of an `@rpc`."""
     if not spec.name.isascii():
         raise DefinitionError(f"@rpc at {function.__qualname__}: durable= needs a name of ASCII letters")
 
     async def turns(agent: object, asked: TurnAsked, ctx: Context) -> None:
         if asked.format != FORMAT:
-            raise SchemaMismatch(f"a turn of format {asked.format}, and this release of agentbus does {FORMAT}")
-        if ctx.sender != ctx.me:  # it could name any sender
-            ctx.log.warning("a turn was refused that did not come from the agent itself", sender=ctx.sender)
+            raise SchemaMismatch(
+                f"the turn has format {asked.format}, but this release of agentbus runs format {FORMAT}"
+            )
+        if ctx.sender != ctx.me:  # a forged event could name any requester
+            ctx.log.warning("refused a turn that did not come from the agent itself", sender=ctx.sender)
             return
         request = spec.type.FromString(asked.request)
         error = await run(ctx, asked, spec.reply, lambda turn: function(agent, request, turn))

@@ -1,4 +1,4 @@
-"""Follows a turn by its journal, from anywhere and from any part on."""
+"""Reads the reply of a durable turn from its journal, on any node and from any chunk onwards."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from ._model import SILENT_S, missing
 R = TypeVar("R", bound=Message)
 
 BEGUN_S = 5.0
-"""Seconds within which a turn must have been asked for that somebody follows, and begun if no process has died."""
+"""Seconds within which a followed turn must have been requested, and also started unless a process died."""
 
 
 class Parts(Generic[R]):
-    """The parts of a turn, those to come too, until its end. An async context manager.
+    """Streams the stored and future chunks of a turn until the turn ends. Use it with ``async with``.
 
     Args:
-        bucket: where its journal is.
-        turn: its id.
-        kind: the type of its parts.
-        agent: the agent that does it; by default whichever does.
-        after: how many parts are left out.
-        begun_s: seconds in which it must have been asked for; None for no limit.
+        bucket: The bucket with the journal.
+        turn: The id of the turn.
+        kind: The message type of the chunks.
+        agent: The agent that runs the turn. The default is any agent.
+        after: The number of chunks to skip.
+        begun_s: Seconds within which the turn must have been requested, or None for no limit.
 
     Attributes:
-        values: how many values of the journal were read. The first one only records that the turn was asked for.
-        ended: whether the turn's end was read.
+        values: The number of journal values read. The first value only records the request.
+        ended: Whether the end of the turn was read.
     """
 
     def __init__(
@@ -72,11 +72,11 @@ class Parts(Generic[R]):
         await self._changes.__aexit__(None, None, None)
 
     async def next(self) -> R | None:
-        """The next part; None after the last. If it is cancelled, the next call returns the same part.
+        """Return the next chunk, or None after the last one. A cancelled call loses no chunk.
 
         Raises:
-            TurnNotFound: it has not begun, or its journal was removed.
-            AgentBusError: the turn has ended with this error.
+            TurnNotFound: The turn has not started, or its journal was removed.
+            AgentBusError: The turn ended with this error.
         """
         entry = await self.entry()
         if isinstance(entry, Ended):
@@ -86,7 +86,7 @@ class Parts(Generic[R]):
         try:
             return self._kind.FromString(entry.payload)
         except DecodeError as error:
-            raise SchemaMismatch(f"a part of the turn is no {full_name(self._kind)}: {error}") from None
+            raise SchemaMismatch(f"a part of the turn is not a {full_name(self._kind)}: {error}") from None
 
     async def entry(self) -> Part | Ended:
         """Like `next`, but returns the part without parsing it, and the turn's end instead of raising its error."""
@@ -94,7 +94,7 @@ class Parts(Generic[R]):
             while not self._entries:
                 self._take(await self._value())
             entry = self._entries[0]
-            if isinstance(entry, Ended):  # which stays
+            if isinstance(entry, Ended):  # the end stays in the queue for later calls
                 self.ended = True
                 return entry
             self._entries.popleft()
@@ -105,7 +105,7 @@ class Parts(Generic[R]):
             self._skip -= 1
 
     async def _value(self) -> Value:
-        if self.values > 1 or self._begun_s is None:  # the first value only says that it was asked for
+        if self.values > 1 or self._begun_s is None:  # the first value only records the request
             return await anext(self._changes)
         value = await self._changes.next(timeout_s=self._begun_s + (SILENT_S if self.values else 0.0))
         if value is None:
@@ -116,7 +116,7 @@ class Parts(Generic[R]):
         agent, _, place = value.key.partition(".")
         if self._agent == "*":
             self._agent = agent
-        if agent != self._agent:  # which has got the same request
+        if agent != self._agent:  # another agent received the same request
             return
         if value.deleted or int(place.rpartition(".")[2]) != self.values:
             raise missing(self._turn)
@@ -125,15 +125,17 @@ class Parts(Generic[R]):
 
 
 class Followed(Answer[R]):
-    """The parts of a turn: ``async with node.follow(...) as answer: async for part in answer: ...``. Leaving the block
-    does not end the turn."""
+    """The reply of a followed turn: ``async with node.follow(...) as answer: async for part in answer: ...``.
+
+    Leaving the block does not end the turn.
+    """
 
     _written = "async with node.follow(...) as answer:"
 
     def __init__(self, port: Port, turn: str, kind: type[R], after: int) -> None:
         super().__init__(port, kind, lambda: None)
         if not is_number(after) or after < 0:
-            raise ConfigurationError(f"after={after!r}: write how many parts were read")
+            raise ConfigurationError(f"after={after!r} is invalid. Pass the number of parts that were already read")
         self._turn = turn
         self._after = after
         self._parts: Parts[R] | None = None
@@ -159,7 +161,7 @@ class Followed(Answer[R]):
 
     async def __anext__(self) -> R:
         if self._parts is None:
-            raise Closed(f"an answer in parts is read within its block: write `{self._written}`")
+            raise Closed(f"a streaming reply must be read within its block. Write `{self._written}`")
         part = await in_loop(self._port, self._parts.next)
         if part is None:
             raise StopAsyncIteration

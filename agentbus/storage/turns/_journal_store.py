@@ -1,4 +1,4 @@
-"""Where journals are: a node's way to them, and the removal of those whose turn has ended."""
+"""Opens the journals of durable turns, and removes the journals of ended turns."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from .._bucket import Bucket
 from ._journal_writer import Journal, key_of
 
 BUCKET = "checkpoints"
-"""The bucket, in which agents may write the keys below their own name."""
+"""The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
 TIMEOUT_S = 15.0
-"""Seconds that the storage has for an operation: more than the election of a new leader takes."""
+"""Timeout of a storage operation. It is longer than a leader election takes."""
 ENDED_S = 3600.0
-"""Seconds for which a journal is kept after the end of its turn, at least."""
+"""Minimum seconds for which a journal is kept after its turn has ended."""
 
 
 class Shelf:
-    """One node's, by `Bus.shared`."""
+    """A node's access to the journals of durable turns. Get it with `Bus.shared`."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -31,7 +31,7 @@ class Shelf:
         self._ended: deque[tuple[float, Journal]] = deque()
 
     async def bucket(self) -> Bucket:
-        """The bucket, which is made when it is first needed. Raises `StorageFailed`, `Unauthorized`."""
+        """Return the bucket, which is created on first use. Raises `StorageFailed`, `Unauthorized`."""
         async with self._lock:
             if self._bucket is None:
                 self._bucket = await Bucket.open(
@@ -48,7 +48,7 @@ class Shelf:
         return Journal(await self.bucket(), key_of(agent, turn), turn)
 
     async def ended(self, journal: Journal) -> None:
-        """A turn has ended: its journal is removed later, after one of the next turns. Else the store drops it."""
+        """Schedule the removal of an ended turn's journal, and remove those that are due. Any others expire."""
         now = self._bus.loop.time()
         self._ended.append((now + ENDED_S, journal))
         while self._ended[0][0] <= now:

@@ -1,8 +1,8 @@
-"""Writes the journal of a turn, in the bucket that each realm has for its agents' states.
+"""Writes the journal of a turn to the realm's bucket for agent state.
 
-Each value has a number, and is only written if there is none of that number. So of several processes that work at a
-turn, only the one that has taken it last can write; the others get `TurnLost`. While a value is being stored, further
-entries collect for the next one.
+Values are numbered, and a value is written only if its number is unused. Of several processes that run a turn, only the
+one that claimed it last can therefore write. The others get `TurnLost`. While one value is being stored, further
+entries are batched for the next value.
 """
 
 from __future__ import annotations
@@ -19,33 +19,33 @@ from ._machine import Course, Ended, Entry, Taken
 from ._model import TurnLost, cancelled, missing
 
 KEEP_S = 7 * 86400
-"""Seconds after which the store drops a value: the longest time that a turn may take."""
+"""The TTL of a journal value, which is also the longest time that a turn may take."""
 LARGEST = 16 << 20
-"""Bytes that a journal may have."""
+"""Maximum bytes of a journal."""
 AHEAD = 64 << 10
-"""Bytes that may wait to be stored before the handler waits, too."""
+"""Unwritten bytes above which the handler must wait."""
 MANY = 64
-"""The same in entries."""
+"""Unwritten entries above which the handler must wait."""
 LOOK_S = 2.0
-"""Seconds without anything to write after which it is checked that nobody else has."""
+"""Idle seconds after which the writer checks that no other process has written."""
 FORGOTTEN_S = 60.0
-"""Seconds after which the store forgets a deletion."""
+"""TTL of a deletion marker."""
 AT_ONCE = 500
-"""Values that are deleted at once."""
+"""Maximum deletions in one commit."""
 
 
 def key_of(agent: str, turn: str) -> str:
-    """The key below which the values of a turn's journal are. `agent`: its name, or ``*``."""
+    """Return the key prefix of a turn's journal. `agent` is an agent name or ``*``."""
     return f"{agent}.turns.{sha256(turn.encode('utf-8', 'replace')).hexdigest()[:40]}"
 
 
 class Journal:
-    """One turn's.
+    """Reads, claims and appends to the journal of one turn.
 
     Args:
-        store: the store.
-        key: see `key_of`.
-        turn: the turn's id.
+        store: The key-value store.
+        key: The result of `key_of`.
+        turn: The id of the turn.
     """
 
     def __init__(self, store: Store, key: str, turn: str) -> None:
@@ -56,15 +56,15 @@ class Journal:
         self._next = 0
         self._size = 0
         self._waiting: deque[bytes] = deque()
-        self._ahead = 0  # bytes of that
+        self._ahead = 0  # bytes in `_waiting`
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._closed = False
         self._failed: AgentBusError | None = None
 
     async def begin(self) -> None:
-        """The turn was asked for. Raises `StorageFull` and other errors of the store."""
-        with suppress(Conflict):  # it was before: a network may bring a request twice
+        """Record that the turn was requested. Raises `StorageFull` and the other errors of the store."""
+        with suppress(Conflict):  # the network may deliver a request twice
             await self._store.create(f"{self._key}.0", HEAD, ttl_s=KEEP_S)
 
     async def exists(self) -> bool:
@@ -72,19 +72,20 @@ class Journal:
         return bool(await self._store.revision(f"{self._key}.0"))
 
     async def take(self, taken: Taken, *, first: bool) -> Course | None:
-        """Goes on with the turn, in place of all other processes. None: there is nothing to go on with, as it has
-        ended, or another event has begun it.
+        """Claim the turn, fence off all other processes, and return the state to replay.
+
+        The result is None if the turn has ended, or if another event has started it.
 
         Args:
-            taken: the first entry that is written.
-            first: whether no process has probably had it yet.
+            taken: The first entry to write.
+            first: Whether this is probably the first process to run the turn.
 
         Raises:
-            CheckpointInvalid: the journal is damaged, or not whole any more.
+            CheckpointInvalid: The journal is damaged or incomplete.
         """
         self._next = 1
         course = Course() if first else await self.read()
-        while self._next and course.ended is None and course.event in ("", taken.event):  # 0: it was removed
+        while self._next and course.ended is None and course.event in ("", taken.event):  # 0 means removed
             try:
                 await self._write(encode(taken))
             except Conflict:
@@ -94,11 +95,11 @@ class Journal:
         return None
 
     async def read(self) -> Course:
-        """What the journal says."""
+        """Read the whole journal."""
         course, self._next, self._size = Course(), 0, 0
         for value in await self._store.entries(f"{self._key}.*"):
             if value.key != f"{self._key}.{self._next}":
-                raise CheckpointInvalid(f"{self._what}: its journal is not whole: the turn has taken too long")
+                raise CheckpointInvalid(f"{self._what}: its journal is incomplete, because the turn has taken too long")
             for entry in decode(value.value, self._what):
                 course.read(entry)
             self._next += 1
@@ -125,18 +126,18 @@ class Journal:
     # -- while a handler runs --------------------------------------------------------------------------------------
 
     def add(self, entry: Entry) -> None:
-        """Has an entry written soon. Raises `PayloadTooLarge`."""
+        """Queue an entry for writing. Raises `PayloadTooLarge`."""
         data = encode(entry)
         most = self._store.max_value - len(HEAD)
         if len(data) > most:
             raise PayloadTooLarge(
-                f"{self._what}: a part, or the result of a step, has {len(data)} bytes, and a journal takes {most}: "
-                "put it into ctx.content, and pass on its address"
+                f"{self._what}: a part or a step result has {len(data)} bytes, but a journal entry takes at most "
+                f"{most}. Put it into ctx.content, and pass on its address"
             )
         if self._size + len(data) > LARGEST and not isinstance(entry, Ended):
             raise PayloadTooLarge(
-                f"{self._what}: its journal would have more than {LARGEST >> 20} MiB: put large results into "
-                "ctx.content, or make several turns of it"
+                f"{self._what}: its journal would have more than {LARGEST >> 20} MiB. Put large results into "
+                "ctx.content, or split the work into several turns"
             )
         self._size += len(data)
         self._ahead += len(data)
@@ -147,7 +148,7 @@ class Journal:
 
     @property
     def behind(self) -> bool:
-        """Whether so much waits that the handler should, too."""
+        """Whether so much is queued that the handler should wait."""
         return self._ahead > AHEAD or len(self._waiting) > MANY
 
     async def stored(self) -> None:
@@ -157,16 +158,16 @@ class Journal:
             raise self._failed
 
     def close(self) -> None:
-        """Nothing more will be added: `write` ends."""
+        """Let `write` return once the queue is empty."""
         self._closed = True
         self._wake.set()
 
     async def write(self) -> None:
-        """Writes what is added, until `close`.
+        """Write the queued entries until `close` is called.
 
         Raises:
-            TurnLost: another process has gone on with the turn, or it was cancelled.
-            StorageFailed: the store does not answer, or is full.
+            TurnLost: Another process has taken over the turn, or the turn was cancelled.
+            StorageFailed: The store does not respond, or is full.
         """
         try:
             while self._waiting or not self._closed:
@@ -183,7 +184,7 @@ class Journal:
             raise self._failed from None
 
     def _some(self) -> bytes:
-        """As many of the entries that wait as one value takes."""
+        """Dequeue as many entries as fit into one value."""
         found, room = list[bytes](), self._store.max_value - len(HEAD)
         while self._waiting and len(self._waiting[0]) <= room:
             room -= len(self._waiting[0])
@@ -193,7 +194,7 @@ class Journal:
         return data
 
     async def _woken(self) -> bool:
-        """Waits until something was added. False: nothing was, for a while."""
+        """Wait for a new entry. Return False if none is added within `LOOK_S`."""
         self._wake.clear()
         try:
             async with asyncio.timeout(LOOK_S):

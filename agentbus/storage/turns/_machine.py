@@ -1,10 +1,10 @@
-"""What the journal of a turn says, and how far a handler has come that runs again from its start. Pure.
+"""The entries of a turn's journal, and the progress of a handler that replays them. Pure.
 
-A handler that runs again must give the same parts and make the same steps as before, as far as the results of its steps
-decide them. So a part is known by its place, and a step by its name and its place among the steps of that name.
+A replayed handler must yield the same chunks and run the same steps as before, given the same step results. A chunk is
+therefore identified by its position, and a step by its name and its position among the steps of that name.
 
-A step that answers in pieces is the exception: if its process has died meanwhile, it begins anew, and may say something
-else. The parts that were given during it don't count any more.
+A streaming step is the exception. If its process dies, the step restarts and may produce different output. The chunks
+that were yielded during the earlier attempt are then not matched against the replay.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeAlias
 
 
 class Step(NamedTuple):
-    """A step: its name, and its number among those of that name, from 0."""
+    """Identifies a step by its name and its zero-based number among the steps of that name."""
 
     name: str
     number: int
@@ -23,7 +23,7 @@ class Step(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """A process has begun, or goes on with the turn. `event`: the id of the event that brought it there."""
+    """A process has started or resumed the turn. `event` is the id of the event that delivered the turn."""
 
     event: str
     node: str
@@ -31,21 +31,21 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The next part of the answer, in protobuf."""
+    """The next chunk of the reply, as serialized protobuf."""
 
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """A step that answers in pieces has begun."""
+    """A streaming step has started."""
 
     step: Step
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """A step has ended. `outcome`: its encoded value or error."""
+    """A step has ended. `outcome` is its encoded value or error."""
 
     step: Step
     outcome: bytes
@@ -61,7 +61,7 @@ class SubTurn:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """The turn has ended; without an error, all parts were given."""
+    """The turn has ended. Without a `failure`, the reply is complete."""
 
     failure: Exception | None = None
 
@@ -70,25 +70,25 @@ Entry: TypeAlias = Taken | Part | Begun | Done | SubTurn | Ended
 
 
 class Course:
-    """The course of one turn.
+    """Tracks which chunks and steps of a turn are already in the journal, so that a replay does not repeat them.
 
     Attributes:
-        event: the id of the event that has begun it; empty before.
-        ended: its end, if it has ended.
-        sub_turns: the ids of the turns that it has asked for, and that may still be running.
+        event: The id of the event that started the turn, or an empty string.
+        ended: The final entry, if the turn has ended.
+        sub_turns: The ids of the requested sub-turns that may still be running.
     """
 
     def __init__(self) -> None:
         self.event = ""
         self.ended: Ended | None = None
         self.sub_turns: set[str] = set()
-        self._left = 0  # parts of the journal that the handler has not come to again
-        self._begun: dict[Step, int] = {}  # with the number of parts before
+        self._left = 0  # stored chunks that the replay has not reached yet
+        self._begun: dict[Step, int] = {}  # the number of chunks before each step
         self._done: dict[Step, bytes] = {}
         self._made: Counter[str] = Counter()
 
     def read(self, entry: Entry) -> None:
-        """Takes the next entry of the journal. All are read before the handler begins."""
+        """Apply the next journal entry. All entries are read before the handler starts."""
         match entry:
             case Taken():
                 self.event = self.event or entry.event
@@ -104,20 +104,20 @@ class Course:
                 self.ended = self.ended or entry
 
     def speak(self) -> bool:
-        """The handler gives its next part. Returns whether the journal does not have it yet."""
+        """Count a chunk that the handler yields, and return whether it is new."""
         if self._left:
             self._left -= 1
             return False
         return True
 
     def make(self, name: str) -> tuple[Step, bytes | None]:
-        """The handler comes to its next step of that name. Returns the outcome, too, if the step was done before."""
+        """Return the id of the next step with this name, and its outcome if the step has already run."""
         step = Step(name, self._made[name])
         self._made[name] += 1
         return step, self._done.get(step)
 
     def begin(self, step: Step) -> bool:
-        """A step that answers in pieces begins. Returns whether parts were given during an earlier attempt at it."""
+        """Start a streaming step, and return whether an earlier attempt at it yielded chunks."""
         again = step in self._begun and self._left > 0
         if again:
             self._left = 0

@@ -1,4 +1,4 @@
-"""Runs the handler of a turn that outlives its process: from its start, in whatever process has got the turn."""
+"""Runs the handler of a durable turn from the start, in the process that received the turn."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ ARRIVAL_S = 1.0
 """Seconds within which a request that was sent has become a turn."""
 
 Speak = Callable[[Context], AsyncIterator[Message]]
-"""The handler, with its agent and the request."""
+"""The handler, bound to its agent and request."""
 
 
 async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak) -> Exception | None:
-    """Goes on with a turn, until its end; returns the error that the handler has raised here.
+    """Run or resume a turn until it ends. Return the error that the handler raised in this process, if any.
 
     Args:
-        ctx: of the event that has brought the turn.
-        asked: that event.
-        reply: the type of the parts.
-        speak: the handler.
+        ctx: The context of the event that delivered the turn.
+        asked: That event.
+        reply: The message type of the chunks.
+        speak: The handler.
 
     Raises:
-        Superseded: another process has gone on with it.
-        StorageFailed: the journal can't be written. The turn is continued later.
+        Superseded: Another process has taken over the turn.
+        StorageFailed: The journal cannot be written. The turn is continued later.
     """
     shelf, delivery = ctx._port().bus.shared(Shelf), ctx.delivery  # pyright: ignore[reportPrivateUsage]
     assert delivery is not None
@@ -89,7 +89,7 @@ async def _cancel_sub_turns(ctx: Context, course: Course) -> None:
 async def _handle(
     ctx: TurnContext, reply: type[Message], speak: Speak, journal: Journal, course: Course
 ) -> Exception | None:
-    """Stores the parts that the handler gives, but for those that are stored. Returns the error that has ended it."""
+    """Run the handler, and store its new chunks. Return the error that ended it, if any."""
 
     async def store(parts: AsyncIterator[Message]) -> None:
         async for part in parts:
