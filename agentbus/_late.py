@@ -19,7 +19,7 @@ from .errors import ConfigurationError
 _EXPORTS = {
     # Features of higher layers.
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
-    "agentbus.conversations.tools._remote_tools": ("Wanted", "wanted"),
+    "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.storage.leases._locks": ("RealmLocks",),
     "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow"),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
     from .conversations.sessions import session as session
-    from .conversations.tools._remote_tools import Wanted as Wanted
+    from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
     from .storage.leases._locks import RealmLocks as RealmLocks
     from .storage.turns._client import DurableRpc as DurableRpc
@@ -58,6 +58,6 @@ else:
             return _import(name)
         except ConfigurationError:
             # An extra is missing. Calls must report that, but type hints must stay readable.
-            if name in ("Overflow", "Session", "Wanted"):
+            if name in ("Overflow", "Session", "ToolQuery"):
                 return Any
             raise

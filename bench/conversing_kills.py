@@ -19,7 +19,7 @@ from typing import Any
 from agentbus import Node
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.storage.turns._journal_store import Shelf
+from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_writer import key_of
 
 from .broker import nats_server
@@ -146,7 +146,7 @@ class Ground:
         )
 
     async def _begun(self, agent: str, turn: str) -> None:
-        bucket = await self._client.bus.shared(Shelf).bucket()
+        bucket = await self._client.bus.shared(JournalStore).bucket()
         while not await bucket.keys(f"{key_of(agent, turn)}.1"):  # noqa: ASYNC110 - other processes decide
             await asyncio.sleep(0.001)
 

@@ -260,7 +260,7 @@ class Context(Speaker):
         """Continues a conversation of this agent: see `agentbus.conversations.session`."""
         return late.session(self, name, limit=limit, overflow=overflow)
 
-    def tools(self, wanted: str = "") -> Sequence[late.Wanted]:
+    def tools(self, wanted: str = "") -> Sequence[late.ToolQuery]:
         """The tools of other agents whose name, tags or description fit, for ``Model.talk(tools=[...])``. Each turn
         looks for them anew."""
         return late.wanted(self, wanted)

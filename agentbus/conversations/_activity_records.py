@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ..agents._context import Context
 from ..bidding._job_records import JobRecords
 from ..messaging._serialization import Cause, Frame, clip
-from ._chat_values import Heard, Offer, Provider, Said, Usage
+from ._chat_values import AnswerPiece, Provider, Said, ToolDefinition, Usage
 
 LONGEST = 100
 """Maximum characters of an activity in the tree. ``agentbus why`` with the activity's id shows the full decision."""
@@ -46,15 +46,15 @@ def act(ctx: Context, what: str, **facts: object) -> Generator[dict[str, object]
 
 
 @dataclass(frozen=True, slots=True)
-class Noted:
+class ActivityRecorder:
     """A `Provider` that records each call of `model` as an activity of the turn."""
 
     model: Provider
     ctx: Context
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
-    ) -> AsyncGenerator[Heard | None, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`."""
         with act(self.ctx, "asks its model") as facts:
             async with aclosing(self.model.chat(said, offers, longest)) as pieces:

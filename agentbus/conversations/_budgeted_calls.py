@@ -8,7 +8,19 @@ from dataclasses import dataclass
 
 from ..agents._context import Context
 from ..errors import BudgetExceeded, Busy, ModelRefused, ModelUnavailable, NoResponders
-from ._chat_values import AROUND, Call, Heard, Offer, Progress, Provider, Said, Scale, Usage, bytes_of, request_size
+from ._chat_values import (
+    AROUND,
+    AnswerPiece,
+    AnswerProgress,
+    Call,
+    Provider,
+    Said,
+    Scale,
+    ToolDefinition,
+    Usage,
+    bytes_of,
+    request_size,
+)
 from .budgets import Budget, Price, reserve
 from .models._dialect import LONGEST
 
@@ -17,7 +29,7 @@ TOKEN_BYTES = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Paying:
+class BudgetedProvider:
     """A `Provider` that charges the model calls of one turn to their budgets.
 
     Attributes:
@@ -39,8 +51,8 @@ class Paying:
     turn: str = ""
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
-    ) -> AsyncGenerator[Heard | None, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`. `BudgetExceeded` is raised before the model is called."""
         longest = min(filter(None, (longest, self.longest)), default=0)
         most = Usage(request_size(said, offers), longest or LONGEST)
@@ -76,7 +88,7 @@ class _Meter:
         self._scale = scale
         self._text = self._unseen = self._calls = 0
 
-    def count(self, piece: Heard | None) -> None:
+    def count(self, piece: AnswerPiece | None) -> None:
         if isinstance(piece, Usage):
             self.usage = piece
         elif isinstance(piece, Call):
@@ -84,7 +96,7 @@ class _Meter:
         elif isinstance(piece, str):
             self.chunks += 1
             self._text += bytes_of(piece)
-        elif isinstance(piece, Progress):
+        elif isinstance(piece, AnswerProgress):
             self.chunks += 1
             self._unseen += piece.size
 
@@ -103,7 +115,7 @@ class _Meter:
         return Usage(asked, max(self.chunks, self._streamed // TOKEN_BYTES) + AROUND)
 
 
-class OwnMoney(Context):
+class OwnBudgetContext(Context):
     """A context that charges only the model's own budget. The model's host charges the budget of the message."""
 
     __slots__ = ("_turn",)

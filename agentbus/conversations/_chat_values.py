@@ -84,7 +84,7 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class ToolDefinition:
     """The definition of a tool that is sent to a model.
 
     Attributes:
@@ -106,7 +106,7 @@ class Extra:
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class AnswerProgress:
     """The model has written `size` more bytes of reasoning or of tool arguments, which cost tokens but are not text."""
 
     size: int
@@ -129,7 +129,7 @@ class Options:
 
 DEFAULTS = Options()
 
-Heard: TypeAlias = str | Call | Usage | Extra | Progress
+AnswerPiece: TypeAlias = str | Call | Usage | Extra | AnswerProgress
 """A piece of a model's answer."""
 
 
@@ -137,8 +137,8 @@ class Provider(Protocol):
     """A source of model answers, such as a server, a function or a wrapper around another provider."""
 
     def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
-    ) -> AsyncGenerator[Heard | None, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """Stream the answer to a history. A None means that the answer restarts, because a process has died.
 
         Args:
@@ -168,7 +168,7 @@ def size_of(said: Said) -> int:
     return size
 
 
-def request_size(said: Sequence[Said], offers: Sequence[Offer] = ()) -> int:
+def request_size(said: Sequence[Said], offers: Sequence[ToolDefinition] = ()) -> int:
     """Return the bytes of a request. No token is shorter than a byte, so this is also an upper bound in tokens."""
     tools = sum(bytes_of(f"{offer.name}{offer.description}{offer.schema}") + AROUND for offer in offers)
     return sum(map(size_of, said)) + tools

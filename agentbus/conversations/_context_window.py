@@ -16,13 +16,13 @@ from itertools import groupby
 
 from ..errors import AnswerCutOff, ModelRefused
 from ._chat_values import (
+    AnswerPiece,
+    AnswerProgress,
     Call,
-    Heard,
-    Offer,
-    Progress,
     Provider,
     Said,
     Scale,
+    ToolDefinition,
     Usage,
     bytes_of,
     cut,
@@ -31,7 +31,7 @@ from ._chat_values import (
     shared,
     size_of,
 )
-from ._durable_steps import Memory
+from ._durable_steps import TurnHistory
 from ._request_repair import repaired, unanswered, unread, withholding
 from .models._overflow import overflow_of
 from .sessions import Session, SessionFull
@@ -55,7 +55,7 @@ CERTAINLY = 1.5
 
 
 @dataclass(slots=True)
-class Window:
+class ContextWindow:
     """What a node knows about the size of one model's context window.
 
     Attributes:
@@ -80,14 +80,14 @@ class Window:
         return scale.size_of(self.tokens - min(self.tokens // 4, self.longest or self.tokens))
 
 
-class Fitting:
+class ContextFitter:
     """A `Provider` for one round of a turn. It is given the instructions, and adds the history that fits.
 
     Attributes:
         size: bytes of the last request; 0 if none was made in this process.
     """
 
-    def __init__(self, model: Provider, session: Session, memory: Memory, window: Window) -> None:
+    def __init__(self, model: Provider, session: Session, memory: TurnHistory, window: ContextWindow) -> None:
         self.size = 0
         self._model = model
         self._session = session
@@ -99,8 +99,8 @@ class Fitting:
         self._old_images = True
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
-    ) -> AsyncGenerator[Heard | None, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`. Raises `SessionFull` if the history is too long, and the session refuses to shorten it."""
         self._draft = await self._session.within_limit(self._memory.history())
         self._scale = Scale.of(self._draft)
@@ -118,7 +118,7 @@ class Fitting:
                             self._memory.propose(self._draft)
                         if isinstance(piece, Usage) and piece.asked > self._window.learned:
                             self._window.learned = 0  # the server's context has grown
-                        if not isinstance(piece, Progress):
+                        if not isinstance(piece, AnswerProgress):
                             yield piece
                 return
             except ModelRefused as error:
@@ -236,7 +236,7 @@ def _with_shorter_results(said: Sequence[Said], room: int) -> list[Said]:
     return found
 
 
-async def summary(model: Provider, said: Sequence[Said], window: Window) -> str:
+async def summary(model: Provider, said: Sequence[Said], window: ContextWindow) -> str:
     """Ask the model for a summary of the messages. Raises `ModelFailed`."""
     left = [without_images(each) for each in said]
     room, text = window.room(Scale.of(said)), ""

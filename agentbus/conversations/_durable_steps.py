@@ -14,8 +14,19 @@ from ..agents._context import Context
 from ..errors import AgentBusError, AnswerCutOff, ConfigurationError, ModelFailed
 from ..storage.turns import step_in_pieces
 from ..storage.turns._context import TurnContext
-from ..storage.turns._journal_store import Shelf
-from ._chat_values import Call, Extra, Heard, Offer, Progress, Provider, Said, Usage, bytes_of, head
+from ..storage.turns._journal_store import JournalStore
+from ._chat_values import (
+    AnswerPiece,
+    AnswerProgress,
+    Call,
+    Extra,
+    Provider,
+    Said,
+    ToolDefinition,
+    Usage,
+    bytes_of,
+    head,
+)
 from ._remote_errors import KINDS, own_errors
 from ._request_repair import withholding
 from .models._extras import without_reasoning
@@ -35,13 +46,13 @@ async def answered(
     ctx: Context,
     model: Provider,
     said: Sequence[Said],
-    offers: Sequence[Offer],
+    offers: Sequence[ToolDefinition],
     longest: int = 0,
     *,
     kept: bool = False,
     room: int = _UNLIMITED,
     too_long: AgentBusError | None = None,
-) -> AsyncGenerator[Heard | None, None]:
+) -> AsyncGenerator[AnswerPiece | None, None]:
     """Stream a model's answer as one step. A None means that a process died and the answer restarts.
 
     Args:
@@ -101,8 +112,8 @@ async def goes_on(ctx: Context) -> bool:
     return (await journal.read()).ended is None
 
 
-def _shelf(ctx: Context) -> Shelf:
-    return ctx._port().bus.shared(Shelf)  # pyright: ignore[reportPrivateUsage]
+def _shelf(ctx: Context) -> JournalStore:
+    return ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
 
 
 class _Allowance:
@@ -113,7 +124,9 @@ class _Allowance:
         self._journal = self._journal_left = journal
         self._too_long = too_long
 
-    async def applied(self, answer: AsyncGenerator[Heard | None, None]) -> AsyncGenerator[Heard | None, None]:
+    async def applied(
+        self, answer: AsyncGenerator[AnswerPiece | None, None]
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """Yield the pieces that fit. The unknown fields come last, because they get only the room that is left."""
         extra, progress = "", 0
         async with aclosing(answer):
@@ -121,12 +134,12 @@ class _Allowance:
                 if isinstance(piece, Extra):
                     extra = piece.fields
                     continue
-                progress += piece.size if isinstance(piece, Progress) else 0
-                if progress >= (PROGRESS_BYTES if isinstance(piece, Progress) else 1):
-                    self._take(Progress(progress), 0)
-                    yield Progress(progress)
+                progress += piece.size if isinstance(piece, AnswerProgress) else 0
+                if progress >= (PROGRESS_BYTES if isinstance(piece, AnswerProgress) else 1):
+                    self._take(AnswerProgress(progress), 0)
+                    yield AnswerProgress(progress)
                     progress = 0
-                if isinstance(piece, Progress):
+                if isinstance(piece, AnswerProgress):
                     continue
                 if piece is None:
                     self._left, extra = self._room, ""
@@ -155,7 +168,7 @@ class _Allowance:
         size = bytes_of(fields)
         return Extra(fields) if fields and size <= self._room // 2 and self._take(Extra(fields), size) else None
 
-    def _take(self, piece: Heard, size: int) -> bool:
+    def _take(self, piece: AnswerPiece, size: int) -> bool:
         written = 0 if self._journal == _UNLIMITED else len(json.dumps(_plain(piece))) + 2
         if size > self._left or written > self._journal_left:
             return False
@@ -164,7 +177,7 @@ class _Allowance:
         return True
 
 
-class Memory:
+class TurnHistory:
     """Adds each message of a turn to its session exactly once, even if several processes run the turn in succession.
 
     The question is held here until the model answers, so a refused question never reaches the session. Create an
@@ -180,7 +193,7 @@ class Memory:
         self._draft: tuple[Sequence[Said], tuple[Said, ...]] | None = None  # a stored history, and its replacement
 
     @classmethod
-    async def begin(cls, session: Session) -> Memory:
+    async def begin(cls, session: Session) -> TurnHistory:
         """Record the position at which the turn's messages start."""
         return cls(session, await session.ctx.step("begin to talk", len, session.said))
 
@@ -261,7 +274,7 @@ class Memory:
         return next((at + count for at in places if at >= 0 and tuple(there[at : at + count]) == self._pending), None)
 
 
-def _plain(piece: Heard | None) -> object:
+def _plain(piece: AnswerPiece | None) -> object:
     match piece:
         case None:
             return AGAIN
@@ -271,14 +284,14 @@ def _plain(piece: Heard | None) -> object:
             return ["usage", piece.asked, piece.answered]
         case Extra():
             return ["extra", piece.fields]
-        case Progress():
+        case AnswerProgress():
             return ["progress", piece.size]
         case str():
             return piece
 
 
-def _heard(piece: Any) -> Heard:
+def _heard(piece: Any) -> AnswerPiece:
     if isinstance(piece, str):
         return piece
     kind, *values = piece
-    return {"call": Call, "usage": Usage, "extra": Extra, "progress": Progress}[kind](*values)
+    return {"call": Call, "usage": Usage, "extra": Extra, "progress": AnswerProgress}[kind](*values)

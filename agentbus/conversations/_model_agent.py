@@ -18,13 +18,13 @@ from ..agents._decorators import on_start
 from ..errors import DefinitionError
 from ..messaging._serialization import clip
 from . import models
-from ._activity_records import Noted
-from ._budgeted_calls import OwnMoney, Paying
-from ._chat_values import DEFAULTS, Heard, Offer, Options, Provider, Said
+from ._activity_records import ActivityRecorder
+from ._budgeted_calls import BudgetedProvider, OwnBudgetContext
+from ._chat_values import DEFAULTS, AnswerPiece, Options, Provider, Said, ToolDefinition
 from ._codec import Attachment, Part
-from ._context_window import Window
+from ._context_window import ContextWindow
 from ._remote_errors import AnswerInvalid
-from ._tool_loop import Models, Turn
+from ._tool_loop import ToolLoop, TurnModels
 from .budgets import Budget, Price
 from .models._declaration import OpenModel, OpenModels, check_settings
 from .models._dialect import LONGEST
@@ -193,22 +193,24 @@ class Model(models.Model, HostedModel):
 
     def _turn(
         self, session: Session, settings: Mapping[str, Any] | None, schema: Mapping[str, Any] | None = None
-    ) -> Turn:
+    ) -> ToolLoop:
         windows = session.ctx._port().bus.shared(_Windows)  # pyright: ignore[reportPrivateUsage]
-        window = windows.setdefault(self, Window(self.context, self.longest))
+        window = windows.setdefault(self, ContextWindow(self.context, self.longest))
         plain = Options(settings=self.settings, timeout_s=self.timeout_s)
         chosen = replace(plain, settings={**self.settings, **check_settings(settings)}, schema=schema)
         answering, summarizing = (self._provider(session, options, window) for options in (chosen, plain))
-        return Turn(Models(answering, summarizing, window, kept=self.to is not None), session)
+        return ToolLoop(TurnModels(answering, summarizing, window, kept=self.to is not None), session)
 
-    def _provider(self, session: Session, options: Options, window: Window) -> Provider:
+    def _provider(self, session: Session, options: Options, window: ContextWindow) -> Provider:
         ctx = session.ctx
         if self.to is None:
             return self._answering(ctx, session=session.name, options=options)
         model = SharedModel(ctx, self.to, session.name, self.longest, options, window)
         if self.budget is None:
             return model
-        return Paying(model, OwnMoney(ctx), session.name, self.budget, self.price, self.longest, turn=ctx.message_id)
+        return BudgetedProvider(
+            model, OwnBudgetContext(ctx), session.name, self.budget, self.price, self.longest, turn=ctx.message_id
+        )
 
     @on_start
     async def _open(self, ctx: Context) -> None:
@@ -222,23 +224,28 @@ class Model(models.Model, HostedModel):
 
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
         model = ctx._port().bus.shared(OpenModels).of(self)  # pyright: ignore[reportPrivateUsage]
-        return Noted(
-            Paying(_Configured(model, options), ctx, session, self.budget, self.price, self.longest, turn), ctx
+        return ActivityRecorder(
+            BudgetedProvider(
+                _ConfiguredProvider(model, options), ctx, session, self.budget, self.price, self.longest, turn
+            ),
+            ctx,
         )
 
 
 @dataclass(frozen=True, slots=True)
-class _Configured:
+class _ConfiguredProvider:
     """A `Provider` that calls a model with the options of one call."""
 
     model: OpenModel
     options: Options
 
-    def chat(self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0) -> AsyncGenerator[Heard, None]:
+    def chat(
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece, None]:
         return self.model.chat(said, offers, longest, self.options)
 
 
-class _Windows(dict[Model, Window]):
+class _Windows(dict[Model, ContextWindow]):
     """The context window of each model, as far as this node knows it."""
 
     def __init__(self, _bus: object) -> None:
@@ -246,7 +253,7 @@ class _Windows(dict[Model, Window]):
 
 
 async def _whole(
-    turn: Turn, text: str, tools: Sequence[Given], instructions: str, attachments: Sequence[Attachment]
+    turn: ToolLoop, text: str, tools: Sequence[Given], instructions: str, attachments: Sequence[Attachment]
 ) -> str:
     async with aclosing(turn.talk(text, tools, instructions, attachments)) as parts:
         async for _ in parts:

@@ -12,10 +12,10 @@ from weakref import ref
 
 from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
-from ._chat_values import Call, Extra, Heard, Provider, Said, Usage, shared
+from ._chat_values import AnswerPiece, Call, Extra, Provider, Said, Usage, shared
 from ._codec import Attachment, Part
-from ._context_window import SUMMARIZE, Fitting, Window, summary
-from ._durable_steps import Memory, answered, called, goes_on, step_room
+from ._context_window import SUMMARIZE, ContextFitter, ContextWindow, summary
+from ._durable_steps import TurnHistory, answered, called, goes_on, step_room
 from ._remote_errors import own_errors
 from ._request_repair import NO_ANSWER
 from .sessions import Session, SessionFull
@@ -24,7 +24,7 @@ from .tools import Toolbox, toolbox
 from .tools._approvals import lasting, together
 from .tools._toolbox import Given
 
-__all__ = ["ROUNDS", "SUMMARIZE", "Models", "Turn", "talk"]
+__all__ = ["ROUNDS", "SUMMARIZE", "TurnModels", "ToolLoop", "talk"]
 
 ROUNDS = 32
 """Maximum consecutive rounds of tool calls before the model must answer."""
@@ -42,11 +42,11 @@ def talk(
     kept: bool = False,
 ) -> AsyncGenerator[Part, None]:
     """Stream the answer to a question in a session. See `ToolLoop`."""
-    return Turn(Models(model, model, kept=kept), session).talk(text, tools, instructions)
+    return ToolLoop(TurnModels(model, model, kept=kept), session).talk(text, tools, instructions)
 
 
 @dataclass(frozen=True, slots=True)
-class Models:
+class TurnModels:
     """The providers that a turn uses.
 
     Attributes:
@@ -58,7 +58,7 @@ class Models:
 
     answering: Provider
     summarizing: Provider
-    window: Window = field(default_factory=Window)
+    window: ContextWindow = field(default_factory=ContextWindow)
     kept: bool = False
 
 
@@ -72,7 +72,7 @@ class _Round:
     usage: Usage = field(default_factory=lambda: Usage(0, 0))
     results: dict[int, str] = field(default_factory=dict[int, str])
 
-    def take(self, piece: Heard | None) -> None:
+    def take(self, piece: AnswerPiece | None) -> None:
         if piece is None:
             self.words, self.calls, self.extra = [], [], ""
         elif isinstance(piece, str):
@@ -93,7 +93,7 @@ class _Round:
         return Said("assistant", text, tuple(self.calls), extra=self.extra, counted=(size, tokens))
 
 
-class Turn:
+class ToolLoop:
     """Runs one turn, from the question through all tool calls to the final answer.
 
     Each message is stored in the session before the next step starts. Tool output always stays a tool result, whatever
@@ -104,7 +104,7 @@ class Turn:
         answer: The text of the model's last message, once the turn has ended.
     """
 
-    def __init__(self, models: Models, session: Session) -> None:
+    def __init__(self, models: TurnModels, session: Session) -> None:
         self.answer = ""
         self._models = models
         self._session = session
@@ -143,7 +143,7 @@ class Turn:
     ) -> AsyncGenerator[Part, None]:
         self._session.summarize = self._summarize
         box = await toolbox(self._ctx, tools)
-        memory = await Memory.begin(self._session)
+        memory = await TurnHistory.begin(self._session)
         with own_errors():
             question = Said("user", text, images=await self._session.attachments.add(attachments))
         memory.hold(question)
@@ -171,11 +171,11 @@ class Turn:
             raise
 
     async def _ask(
-        self, current: _Round, memory: Memory, instructions: Sequence[Said], box: Toolbox
+        self, current: _Round, memory: TurnHistory, instructions: Sequence[Said], box: Toolbox
     ) -> AsyncGenerator[Part, None]:
         """Streams the model's next message, and stores it."""
         self._answering, models, session = current, self._models, self._session
-        model = Fitting(models.answering, session, memory, models.window)
+        model = ContextFitter(models.answering, session, memory, models.window)
         room = session.room(memory.coming)
         answer = answered(
             self._ctx, model, instructions, box.offers, kept=models.kept, room=room, too_long=self._too_long(room)
@@ -199,7 +199,7 @@ class Turn:
             " a shorter answer, or raise the session's limit"
         )
 
-    async def _call(self, current: _Round, memory: Memory, box: Toolbox) -> AsyncGenerator[Part, None]:
+    async def _call(self, current: _Round, memory: TurnHistory, box: Toolbox) -> AsyncGenerator[Part, None]:
         """Calls the tools of a round at the same time, and stores their results."""
         self._calling = current
 
@@ -241,7 +241,7 @@ class Turn:
         digest = sha256(repr(said).encode("utf-8", "replace")).hexdigest()[:16]
         return await self._ctx.step(f"summarize {digest}", summary, self._models.summarizing, said, self._models.window)
 
-    async def _close(self, memory: Memory, question: Said, error: BaseException) -> None:
+    async def _close(self, memory: TurnHistory, question: Said, error: BaseException) -> None:
         """After a failure or a stop, leave a history from which the conversation can continue."""
         words = self._answering.words if self._answering and not isinstance(error, AnswerFiltered) else []
         text = "".join(words)

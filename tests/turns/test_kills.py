@@ -9,9 +9,9 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import AgentBusError
-from agentbus.storage.turns._journal_store import Shelf
-from agentbus.storage.turns._machine import Ended, Taken
-from agentbus.storage.turns._machine import Part as Spoken
+from agentbus.storage.turns._journal_store import JournalStore
+from agentbus.storage.turns._machine import PartEntry as Spoken
+from agentbus.storage.turns._machine import TurnClaimed, TurnEnded
 from agentbus.storage.turns._model import SILENT_S
 from agentbus.testing import Simulation
 
@@ -56,14 +56,14 @@ def test_a_turn_ends_whenever_its_process_is_killed(point: int) -> None:
 def test_a_turn_can_be_followed_whose_first_process_died_before_it_began() -> None:
     async def scenario(sim: Simulation) -> None:
         reader = await sim.node("reader")
-        shelf = reader.bus.shared(Shelf)
+        shelf = reader.bus.shared(JournalStore)
         await (await shelf.journal("clerk", "turn")).begin()  # asked for
         reading = asyncio.create_task(read_on(reader, "turn", got := list[str]()))
         await sim.sleep(SILENT_S + 1.0)
         journal = await shelf.journal("clerk", "turn")
-        await journal.take(Taken("event", "two"), first=False)
+        await journal.take(TurnClaimed("event", "two"), first=False)
         journal.add(Spoken(Part(text="hello").SerializeToString()))
-        journal.add(Ended())
+        journal.add(TurnEnded())
         journal.close()
         await journal.write()
         await reading

@@ -6,15 +6,24 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.storage.turns._codec import HEAD, decode, encode
-from agentbus.storage.turns._machine import Begun, Course, Done, Ended, Entry, Part, Step, Taken
+from agentbus.storage.turns._machine import (
+    Entry,
+    PartEntry,
+    ReplayState,
+    StepFinished,
+    StepId,
+    StepStarted,
+    TurnClaimed,
+    TurnEnded,
+)
 
 Act = tuple[str, str]
 """What a handler does: ``part`` and its text, ``step`` and its name, or ``pieces`` and the name of such a step."""
 ACTS = st.lists(st.tuples(st.sampled_from(["part", "step", "pieces"]), st.sampled_from(["a", "b"])), max_size=8)
 
 
-def read(journal: list[Entry]) -> Course:
-    course = Course()
+def read(journal: list[Entry]) -> ReplayState:
+    course = ReplayState()
     for entry in journal:
         course.read(entry)
     return course
@@ -23,11 +32,11 @@ def read(journal: list[Entry]) -> Course:
 def run(acts: list[Act], journal: list[Entry], life: int) -> list[Entry]:
     """What a process adds to the journal that runs the whole handler. A step in pieces gives two parts, whose text
     depends on its outcome, and so on the process that did it."""
-    course, added = read(journal), list[Entry]([Taken("event", f"node {life}")])
+    course, added = read(journal), list[Entry]([TurnClaimed("event", f"node {life}")])
 
     def speak(text: str) -> None:
         if course.speak():
-            added.append(Part(text.encode()))
+            added.append(PartEntry(text.encode()))
 
     for kind, name in acts:
         if kind == "part":
@@ -38,12 +47,12 @@ def run(acts: list[Act], journal: list[Entry], life: int) -> list[Entry]:
         if kind == "pieces":
             if not done:
                 course.begin(step)
-                added.append(Begun(step))
+                added.append(StepStarted(step))
             for number in range(2):
                 speak(f"{step.name} {step.number}.{number} of {outcome.decode()}")
         if not done:
-            added.append(Done(step, outcome))
-    return [*added, Ended()]
+            added.append(StepFinished(step, outcome))
+    return [*added, TurnEnded()]
 
 
 @given(ACTS, st.lists(st.integers(0, 30), max_size=4))
@@ -56,26 +65,26 @@ def test_a_handler_that_is_killed_anywhere_does_no_finished_step_again(acts: lis
     else:
         journal += run(acts, journal, len(kills))
 
-    assert isinstance(journal[-1], Ended)
-    steps = [entry.step for entry in journal if isinstance(entry, Done)]
+    assert isinstance(journal[-1], TurnEnded)
+    steps = [entry.step for entry in journal if isinstance(entry, StepFinished)]
     assert len(set(steps)) == len(steps) == sum(kind != "part" for kind, _ in acts)
-    outcomes = {entry.step: entry.outcome.decode() for entry in journal if isinstance(entry, Done)}
+    outcomes = {entry.step: entry.outcome.decode() for entry in journal if isinstance(entry, StepFinished)}
     assert valid_parts(journal) == expected(acts, outcomes)
 
 
 def valid_parts(journal: list[Entry]) -> list[str]:
     """The parts of the journal, without those that were given in vain during a step in pieces."""
-    found, before = list[str](), dict[Step, int]()
+    found, before = list[str](), dict[StepId, int]()
     for entry in journal:
-        if isinstance(entry, Begun):
+        if isinstance(entry, StepStarted):
             del found[before.setdefault(entry.step, len(found)) :]
-        elif isinstance(entry, Part):
+        elif isinstance(entry, PartEntry):
             found.append(entry.payload.decode())
     return found
 
 
-def expected(acts: list[Act], outcomes: dict[Step, str]) -> list[str]:
-    course, found = Course(), list[str]()
+def expected(acts: list[Act], outcomes: dict[StepId, str]) -> list[str]:
+    course, found = ReplayState(), list[str]()
     for kind, name in acts:
         if kind == "part":
             found.append(name)
@@ -87,9 +96,9 @@ def expected(acts: list[Act], outcomes: dict[Step, str]) -> list[str]:
 
 
 def test_a_step_in_pieces_says_whether_readers_have_parts_of_it() -> None:
-    step = Step("ask", 0)
+    step = StepId("ask", 0)
     for parts, again in ((0, False), (2, True)):
-        course = read([Taken("event", "node"), Part(b"1"), Begun(step), *[Part(b"2")] * parts])
+        course = read([TurnClaimed("event", "node"), PartEntry(b"1"), StepStarted(step), *[PartEntry(b"2")] * parts])
         assert not course.speak()
         assert course.make("ask") == (step, None)
         assert course.begin(step) is again
@@ -98,7 +107,7 @@ def test_a_step_in_pieces_says_whether_readers_have_parts_of_it() -> None:
 
 def test_the_first_end_counts() -> None:
     error = RuntimeError("late")
-    assert read([Ended(), Ended(error)]).ended == Ended()
+    assert read([TurnEnded(), TurnEnded(error)]).ended == TurnEnded()
 
 
 @given(ACTS)

@@ -45,7 +45,7 @@ DOMAIN = b"agentbus payment v1\0"
 HOUR_S = 3600
 
 
-class Signer:
+class PaymentSigner:
     """Signs and checks the payments from a node's own budgets. Without signed frames, signatures are empty."""
 
     def __init__(self, bus: Bus) -> None:
@@ -95,19 +95,19 @@ MOST = 1024
 
 
 @dataclass(frozen=True, slots=True)
-class _Kept:
+class _DeclaredBudget:
     port: Port
     bucket: Bucket
     terms: Terms
 
 
-class Keeper:
+class AccountServer:
     """Stores the account changes that other nodes request. Get it with ``bus.shared(AccountServer)``."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self._signer = Signer(bus)
-        self._kept: dict[tuple[str, str], _Kept] = {}
+        self._signer = PaymentSigner(bus)
+        self._kept: dict[tuple[str, str], _DeclaredBudget] = {}
         self._subscription: Subscription | None = None
         self._changes: set[asyncio.Task[None]] = set()
 
@@ -118,7 +118,7 @@ class Keeper:
         """
         if self._bus.guard is None:
             return
-        self._kept[port.source, budget.name] = _Kept(port, bucket, budget.terms)
+        self._kept[port.source, budget.name] = _DeclaredBudget(port, bucket, budget.terms)
         if self._subscription is None:
             subject = keeper_of(self._bus.subjects.realm, self._bus.node)
             self._subscription = self._bus.listen(subject, self._hear, CHANGE)
@@ -143,7 +143,7 @@ class Keeper:
         """
         self._signer.check_time(payment, self._found(payment).terms)
 
-    def _found(self, payment: Payment) -> _Kept:
+    def _found(self, payment: Payment) -> _DeclaredBudget:
         kept = self._kept.get((payment.owner, payment.name))
         if kept is None:
             raise StorageFailed(

@@ -14,11 +14,11 @@ from ...messaging._serialization import Cause, sender_of
 from ...storage import Bucket
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
-from ._account_server import Keeper
+from ._account_server import AccountServer
 from ._codec import decode_terms
-from ._local_balance import Accounts, Till
-from ._model import Budget, Place, Terms, place_of, terms_key
-from ._remote_accounts import KeptAccounts
+from ._local_balance import Accounts, LocalBalance
+from ._model import AccountLocation, Budget, Terms, place_of, terms_key
+from ._remote_accounts import RemoteAccounts
 
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
@@ -50,7 +50,7 @@ class Tills:
         self._bus = bus
         self._bucket: Bucket | None = None
         self._may_write: set[str] = set()
-        self._tills: dict[_Key, Till] = {}
+        self._tills: dict[_Key, LocalBalance] = {}
         self._terms: dict[tuple[str, str], tuple[Terms, float]] = {}
         self._numbers = count(1)
 
@@ -59,9 +59,9 @@ class Tills:
         for till in list(self._tills.values()):
             await till.close()
 
-    async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[Till]:
+    async def of(self, ctx: Context, budget: Budget | None, session: str, turn: str) -> list[LocalBalance]:
         """Return the balances that a call is charged to. Their order is fixed, so that calls cannot deadlock."""
-        wanted: dict[tuple[str, Terms], Till] = {}
+        wanted: dict[tuple[str, Terms], LocalBalance] = {}
         _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
         if isinstance(cause, Cause) and cause.budget is not None:
             payment = cause.budget._replace(owner=cause.budget.owner or sender_of(cause.first))
@@ -75,7 +75,9 @@ class Tills:
             wanted[place.key, budget.terms] = self._till(ctx, accounts, place, budget.terms)
         return sorted(wanted.values(), key=_key)
 
-    async def _paid(self, ctx: Context, payment: Payment, place: Place, terms: Terms, session: str) -> Till:
+    async def _paid(
+        self, ctx: Context, payment: Payment, place: AccountLocation, terms: Terms, session: str
+    ) -> LocalBalance:
         """Return the balance for the budget that came with a message.
 
         With signed frames, changes go through the node that signed the payment, even if this node could write the
@@ -89,21 +91,21 @@ class Tills:
                 "the payment. The node that sets a budget must `declare` it when it starts"
             )
         if payment.keeper == self._bus.node:
-            self._bus.shared(Keeper).check(payment)
+            self._bus.shared(AccountServer).check(payment)
             return self._till(ctx, await self.bucket(place.owner), place, terms)
         port, bucket = ctx._port(), await self._opened()  # pyright: ignore[reportPrivateUsage]
-        return self._till(ctx, KeptAccounts(port, bucket, payment, session), place, terms, payment)
+        return self._till(ctx, RemoteAccounts(port, bucket, payment, session), place, terms, payment)
 
     def _till(
-        self, ctx: Context, accounts: Accounts, place: Place, terms: Terms, payment: Payment | None = None
-    ) -> Till:
+        self, ctx: Context, accounts: Accounts, place: AccountLocation, terms: Terms, payment: Payment | None = None
+    ) -> LocalBalance:
         key = place.key, terms, payment  # an unchecked payment must not share a reservation
         if key not in self._tills:
             name = f"{ctx.node}/{ctx.epoch}/{next(self._numbers)}"
-            self._tills[key] = Till(ctx, accounts, place, terms, name, partial(self._forget, key))
+            self._tills[key] = LocalBalance(ctx, accounts, place, terms, name, partial(self._forget, key))
         return self._tills[key]
 
-    def _forget(self, key: _Key, till: Till) -> None:
+    def _forget(self, key: _Key, till: LocalBalance) -> None:
         if self._tills.get(key) is till:
             del self._tills[key]
 
@@ -144,11 +146,11 @@ class Tills:
         return found
 
 
-def _key(till: Till) -> str:
+def _key(till: LocalBalance) -> str:
     return till.place.key
 
 
-def _place(owner: str, name: str, terms: Terms, session: str, turn: str) -> Place:
+def _place(owner: str, name: str, terms: Terms, session: str, turn: str) -> AccountLocation:
     if terms.per == "session" and not session:
         raise ConfigurationError(
             f"budget {name!r} of {owner!r} is for sessions, but this call has no session. Use ctx.session"

@@ -17,8 +17,8 @@ from ...storage.leases import Holder
 from ...storage.leases._liveness import HolderLiveness
 from ..sessions._turn_lease import holder_liveness
 from ._codec import BudgetWarning, decode, encode
-from ._machine import Settlement, Share
-from ._model import Account, Hold, Place, Terms, amount
+from ._machine import AccountUpdate, BudgetShare
+from ._model import Account, AccountLocation, Hold, Terms, amount
 from ._remote_accounts import Accounts
 
 SETTLE_S = 1.0
@@ -32,12 +32,12 @@ RETRY_S = 0.01
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Waiting:
+class _PendingReservation:
     most: int
     room: asyncio.Future[None]
 
 
-class Till:
+class LocalBalance:
     """The part of an account that this process has reserved, so that most calls need no storage round trip.
 
     Args:
@@ -50,7 +50,13 @@ class Till:
     """
 
     def __init__(
-        self, ctx: Context, accounts: Accounts, place: Place, terms: Terms, name: str, ended: Callable[[Till], None]
+        self,
+        ctx: Context,
+        accounts: Accounts,
+        place: AccountLocation,
+        terms: Terms,
+        name: str,
+        ended: Callable[[LocalBalance], None],
     ) -> None:
         self.ctx = ctx
         self._bus = ctx._port().bus  # pyright: ignore[reportPrivateUsage]
@@ -58,8 +64,8 @@ class Till:
         self.place = place
         self.terms = terms
         self._ended = ended
-        self._share = Share(Hold(name, ctx.node, ctx.epoch))
-        self._waiting: list[_Waiting] = []
+        self._share = BudgetShare(Hold(name, ctx.node, ctx.epoch))
+        self._waiting: list[_PendingReservation] = []
         self._judges: dict[str, HolderLiveness] = {}
         self._others: tuple[Hold, ...] = ()  # the other holders at the last check
         self._failure: AgentBusError | None = None  # the error of the last check
@@ -83,7 +89,7 @@ class Till:
         if self.terms.limit < most:
             raise self._exceeded(most, "")
         if not self._share.take(most):
-            waiting, looks = _Waiting(most, asyncio.get_running_loop().create_future()), self._looks
+            waiting, looks = _PendingReservation(most, asyncio.get_running_loop().create_future()), self._looks
             self._waiting.append(waiting)
             self._look()
             try:
@@ -120,7 +126,7 @@ class Till:
         if self._task is not None:
             await self._task
 
-    async def _room(self, waiting: _Waiting) -> None:
+    async def _room(self, waiting: _PendingReservation) -> None:
         try:
             await waiting.room
         except asyncio.CancelledError:
@@ -177,7 +183,7 @@ class Till:
         if settlement.warns:
             await self._warn(settlement.account)
 
-    async def _change(self) -> Settlement | None:
+    async def _change(self) -> AccountUpdate | None:
         """Update the account. Return None if another process changed it first."""
         share, key, what = self._share, self.place.key, f"budget {self.place.name!r}"
         entry = await self._accounts.get(key)

@@ -18,7 +18,7 @@ from ._model import LARGEST, Account, Hold
 
 
 @dataclass(frozen=True, slots=True)
-class Settlement:
+class AccountUpdate:
     """A planned change of an account.
 
     Attributes:
@@ -36,7 +36,7 @@ class Settlement:
     warns_at: float
 
 
-class Share:
+class BudgetShare:
     """One process's share of an account.
 
     `used` and `top` are totals since the share was created, and `used` is never reset. A write with an unknown outcome
@@ -84,7 +84,7 @@ class Share:
 
     def settle(
         self, account: Account, limit: int, waiting: Sequence[int], gone: Container[str] = (), *, ahead: bool = True
-    ) -> Settlement:
+    ) -> AccountUpdate:
         """Plan a change that settles the costs so far and reserves what is needed now.
 
         Args:
@@ -110,7 +110,7 @@ class Share:
             others.append(replace(self._me, settled=self.used, reserved=reserved))
         alert = -(-limit * 4 // 5)  # 80 %, rounded up
         warns = limit > account.warned and spent >= alert
-        return Settlement(
+        return AccountUpdate(
             replace(account, limit=limit, spent=spent, warned=limit if warns else account.warned, holds=tuple(others)),
             top=self.used + reserved,
             possible=limit - spent - sum(hold.reserved for hold in others if hold.id in gone),
@@ -118,7 +118,7 @@ class Share:
             warns_at=inf if warns or limit <= account.warned else self.used + alert - spent,
         )
 
-    def changes(self, account: Account, settlement: Settlement) -> bool:
+    def changes(self, account: Account, settlement: AccountUpdate) -> bool:
         """Return whether the account must be written.
 
         A write is also needed if the account merely appears to allow more. The value that was read may be stale, and
@@ -126,7 +126,7 @@ class Share:
         """
         return settlement.account != account or settlement.top > self.top
 
-    def writing(self, settlement: Settlement) -> None:
+    def writing(self, settlement: AccountUpdate) -> None:
         """Prepare for a write. Until its outcome is known, only the amount reserved in both cases may be used."""
         self.top = min(self.top, settlement.top)
         self._before, self.settled, self._unsure = self.settled, self.used, True
@@ -135,7 +135,7 @@ class Share:
         """Record that the write failed because another process changed the account."""
         self.settled = self._before
 
-    def stored(self, settlement: Settlement) -> None:
+    def stored(self, settlement: AccountUpdate) -> None:
         """Record that the write succeeded or was unnecessary."""
         self.top, self.warns_at, self._unsure = settlement.top, settlement.warns_at, False
 

@@ -188,7 +188,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class AccountLocation:
     """Where an account is stored.
 
     Attributes:
@@ -211,12 +211,12 @@ def terms_key(owner: str, name: str) -> str:
     return f"{owner}.{PLACE}.{name}"
 
 
-def place_of(owner: str, name: str, per: Per, *, session: str, turn: str) -> Place:
+def place_of(owner: str, name: str, per: Per, *, session: str, turn: str) -> AccountLocation:
     """Return the location of the account that a call is charged to."""
     if per == "team":
-        return Place(name, name, f"{terms_key(name, name)}.team")
+        return AccountLocation(name, name, f"{terms_key(name, name)}.team")
     if per == "agent":
-        return Place(owner, name, f"{terms_key(owner, name)}.agent")
+        return AccountLocation(owner, name, f"{terms_key(owner, name)}.agent")
     scope, ttl_s = (session, SESSION_S) if per == "session" else (turn, TURN_S)
     digest = sha256(scope.encode()).hexdigest()[:40]
-    return Place(owner, name, f"{terms_key(owner, name)}.{per}.{digest}", scope, ttl_s)
+    return AccountLocation(owner, name, f"{terms_key(owner, name)}.{per}.{digest}", scope, ttl_s)

@@ -37,7 +37,7 @@ class Accounts(Protocol):
         ...
 
 
-class KeptAccounts:
+class RemoteAccounts:
     """The accounts that one payment is charged to, written through the payment's keeper.
 
     Args:

@@ -8,10 +8,10 @@ from contextlib import asynccontextmanager
 from ...agents._context import Context
 from ...agents._requests import Speaker
 from .._chat_values import Usage
-from ._account_server import Keeper
+from ._account_server import AccountServer
 from ._balance_registry import Tills
 from ._codec import encode_terms
-from ._local_balance import Till
+from ._local_balance import LocalBalance
 from ._model import Budget, Price, cost, terms_key
 
 WAIT_S = 60.0
@@ -68,7 +68,7 @@ async def reserve(
     costs = [cost(till.terms.unit, most, price, till.place.name) for till in tills]
     left_s = ctx.deadline_s
     timeout_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
-    taken: list[tuple[Till, int]] = []
+    taken: list[tuple[LocalBalance, int]] = []
     spending = Spending(metered=any(till.terms.unit != "calls" for till in tills))
     try:
         for till, highest in zip(tills, costs, strict=True):
@@ -100,7 +100,7 @@ async def declare(speaker: Speaker, *budgets: Budget) -> None:
         StorageFailed: The storage did not respond.
     """
     port = speaker._port()  # pyright: ignore[reportPrivateUsage]
-    tills, keeper = port.bus.shared(Tills), port.bus.shared(Keeper)
+    tills, keeper = port.bus.shared(Tills), port.bus.shared(AccountServer)
     for budget in budgets:
         bucket = await tills.bucket(port.source)
         if budget.terms.per == "team" and port.bus.guard is not None:

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias, cast
 
 from ..._validation import shown
 from ...errors import ConfigurationError
-from .._chat_values import Call, Image, Offer, Said
+from .._chat_values import Call, Image, Said, ToolDefinition
 
 Form: TypeAlias = dict[str, Any]
 DEEPEST = 64
@@ -24,7 +24,7 @@ def messages_of(said: Sequence[Said]) -> list[Form]:
     return [_message(one) for one in said]
 
 
-def tools_of(offers: Sequence[Offer]) -> list[Form]:
+def tools_of(offers: Sequence[ToolDefinition]) -> list[Form]:
     """The tools as the ``tools`` of a request."""
     return [
         {

@@ -14,10 +14,10 @@ from typing import Any, cast
 from ..._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
 from ...limits import Bucket, Rate
-from .._chat_values import DEFAULTS, Heard, Offer, Options, Progress, Said
-from ._function_model import Calling, Function, check, name_of
+from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
+from ._function_model import Function, FunctionModel, check, name_of
 from ._openai_client import TIMEOUT_S, OpenAIModel, check_url
-from ._recording import Answering, Recorder
+from ._recording import Answering, AnswerRecorder
 from ._replay import Replay
 
 RESERVED = {
@@ -118,13 +118,13 @@ class OpenModel:
         if model.replay:
             answering = Replay("" if model.function else model.name, model.replay).chat
         elif model.function:
-            answering = Calling(model.function).chat
+            answering = FunctionModel(model.function).chat
         else:
             self._server = OpenAIModel(model.name, model.url, model.key, model.longest, model.client)
             answering = self._server.chat
         if model.record:
             key = self._server.key if self._server else ""
-            answering = Recorder(answering, model.name, model.record, key).chat
+            answering = AnswerRecorder(answering, model.name, model.record, key).chat
         self._answering = answering
         self._settings = model.settings
         self._timeout_s = model.timeout_s
@@ -132,8 +132,8 @@ class OpenModel:
         self._turn = asyncio.Lock()
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[Heard, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer as strings, tool calls and, if it is known, the usage.
 
         A reader that stops early must close the generator, for example with `contextlib.aclosing`.
@@ -152,7 +152,7 @@ class OpenModel:
         if self._bucket is not None:
             await self._wait(self._bucket)
         await self.prepare()  # this does not count against the timeout
-        characters = Characters()
+        characters = SurrogateJoiner()
         timeout_s = min(filter(None, (options.timeout_s, self._timeout_s)), default=TIMEOUT_S if self._server else 0.0)
         options = replace(options, settings={**self._settings, **options.settings}, timeout_s=timeout_s)
         async with aclosing(self._answering(said, offers, longest, options)) as pieces:
@@ -161,7 +161,7 @@ class OpenModel:
                 begun = True
                 if isinstance(piece, str):
                     piece = characters.take(piece)
-                if piece not in ("", Progress(0)):
+                if piece not in ("", AnswerProgress(0)):
                     yield piece
         if rest := characters.end():
             yield rest
@@ -183,7 +183,7 @@ class OpenModel:
                 await asyncio.sleep(bucket.retry_s())
 
 
-async def _next(pieces: AsyncGenerator[Heard, None], timeout_s: float, *, begun: bool) -> Heard | None:
+async def _next(pieces: AsyncGenerator[AnswerPiece, None], timeout_s: float, *, begun: bool) -> AnswerPiece | None:
     """The next piece of an answer, or None after the last. A timeout of 0 sets no limit."""
     limit = asyncio.timeout(timeout_s or None)
     try:
@@ -266,7 +266,7 @@ def check_client(client: object, *, alone: bool) -> None:
         raise DefinitionError("Model: client= has its own URL and key. Give a model's name, without url= and key=")
 
 
-class Characters:
+class SurrogateJoiner:
     """Joins UTF-16 surrogate pairs that a server has split between two chunks."""
 
     def __init__(self) -> None:

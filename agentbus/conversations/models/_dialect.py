@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from .._chat_values import Offer, Options, Said
+from .._chat_values import Options, Said, ToolDefinition
 from ._chat_format import Form, messages_of, tools_of
 from ._extras import Fields
 from ._overflow import overflow_of
@@ -62,7 +62,7 @@ class Dialect:
     longest: int = 0
 
 
-class Negotiation:
+class DialectNegotiation:
     """Chooses the dialect for each attempt at one request.
 
     Args:
@@ -169,7 +169,7 @@ def _word(name: str) -> str:
     return rf"(?<!\w){re.escape(name)}(?!\w)"
 
 
-class Request:
+class ChatRequest:
     """One request to a model, whose body can be built in any `Dialect`.
 
     Args:
@@ -183,7 +183,7 @@ class Request:
         has_schema: Whether a schema can be sent. It is not sent with tools, because many servers then call no tool.
     """
 
-    def __init__(self, said: Sequence[Said], offers: Sequence[Offer], options: Options, identity: str) -> None:
+    def __init__(self, said: Sequence[Said], offers: Sequence[ToolDefinition], options: Options, identity: str) -> None:
         self._said = said
         self._extras = [Fields.decode(each.extra, identity) for each in said]
         self._offers = offers

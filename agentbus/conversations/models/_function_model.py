@@ -26,14 +26,14 @@ from typing import Any, TypeAlias, cast
 
 from ..._validation import shown
 from ...errors import ConfigurationError, DefinitionError
-from .._chat_values import DEFAULTS, Call, Heard, Offer, Options, Said, Usage
+from .._chat_values import DEFAULTS, AnswerPiece, Call, Options, Said, ToolDefinition, Usage
 from ._chat_format import Form, call_of, messages_of, tools_of
 
 Function: TypeAlias = Callable[[list[Form], list[Form]], Any]
 """``function(messages, tools)``: see the module's description."""
 
 
-class Calling:
+class FunctionModel:
     """A model backend that calls a function. Raises `DefinitionError` unless the function takes two arguments."""
 
     def __init__(self, function: Function) -> None:
@@ -41,8 +41,8 @@ class Calling:
         self._function = function
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, _options: Options = DEFAULTS
-    ) -> AsyncGenerator[Heard, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, _options: Options = DEFAULTS
+    ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the function's answer. Its errors propagate, and an invalid value raises `ConfigurationError`."""
         calls = 0
         async with aclosing(results(self._function, messages_of(said), tools_of(offers))) as pieces:

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import parse_qsl, urlsplit
 
 from ...errors import AnswerBroken, AnswerCutOff, ConfigurationError, ModelFailed, ModelRefused, ModelUnavailable
-from .._chat_values import DEFAULTS, Heard, Offer, Options, Progress, Said
+from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
 from ._chat_format import Form, is_shallow
-from ._dialect import Dialect, Negotiation, Request
+from ._dialect import ChatRequest, Dialect, DialectNegotiation
 from ._overflow import overflow_of
-from ._stream_assembly import Assembly
+from ._stream_assembly import AnswerAssembler
 
 if TYPE_CHECKING:
     from openai import APIError, APIStatusError, AsyncOpenAI, AsyncStream
@@ -83,8 +83,8 @@ class OpenAIModel:
         self._connecting = asyncio.Lock()
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[Heard, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer: a string or `AnswerProgress` for each chunk, then the usage (if reported) and the tool
         calls.
 
@@ -96,8 +96,8 @@ class OpenAIModel:
         """
         client = await self.connect()
         longest = min(filter(None, (longest, self._longest)), default=0)
-        assembly = Assembly(self._identity, longest)
-        request = Request(said, offers, options, self._identity)
+        assembly = AnswerAssembler(self._identity, longest)
+        request = ChatRequest(said, offers, options, self._identity)
         async with await self._ask(client, request, longest, options.timeout_s) as stream:
             await _check_kind(stream)
             limit = EventLimit(stream.response)
@@ -106,7 +106,7 @@ class OpenAIModel:
                 before = assembly.unseen
                 text = assembly.take(chunk)
                 if assembly.unseen > before or not text:
-                    yield Progress(assembly.unseen - before)
+                    yield AnswerProgress(assembly.unseen - before)
                 if text:
                     yield text
         for heard in assembly.end():
@@ -126,12 +126,12 @@ class OpenAIModel:
         return self._client
 
     async def _ask(
-        self, client: AsyncOpenAI, request: Request, longest: int, timeout_s: float
+        self, client: AsyncOpenAI, request: ChatRequest, longest: int, timeout_s: float
     ) -> AsyncStream[ChatCompletionChunk]:
         """Sends the request, in other forms too if the server refuses what agentbus has added to it."""
         from openai import APIConnectionError, APIStatusError
 
-        negotiation = Negotiation(self._dialect, longest, request.fields, schema=request.has_schema)
+        negotiation = DialectNegotiation(self._dialect, longest, request.fields, schema=request.has_schema)
         patience: dict[str, Any] = {"timeout": timeout_s} if timeout_s > TIMEOUT_S else {}
         while True:
             body = request.body(negotiation.attempt)
@@ -151,7 +151,9 @@ class OpenAIModel:
                 self._dialect = negotiation.accepted()
                 return stream
 
-    async def _next(self, stream: AsyncStream[ChatCompletionChunk], assembly: Assembly) -> ChatCompletionChunk | None:
+    async def _next(
+        self, stream: AsyncStream[ChatCompletionChunk], assembly: AnswerAssembler
+    ) -> ChatCompletionChunk | None:
         from openai import APIError
 
         try:

@@ -32,7 +32,7 @@ _ASKED = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Overflow:
+class ContextOverflow:
     """What a server says about a request that does not fit.
 
     Attributes:
@@ -47,14 +47,14 @@ class Overflow:
     uncounted: bool = False
 
 
-def overflow_of(refusal: str) -> Overflow | None:
+def overflow_of(refusal: str) -> ContextOverflow | None:
     """What a server's message says about an overflow, or None if it reports something else."""
     if not _OVERFLOW.search(refusal) or _FIELD_REFUSED in refusal:
         return None
     refusal = re.sub(r"(?<=\d),(?=\d{3})", "", refusal)
     if _UNCOUNTED.search(refusal):
-        return Overflow(_number(_CONTEXT, refusal), 0, uncounted=True)
-    return Overflow(_number(_CONTEXT, refusal), _number(_ASKED, refusal))
+        return ContextOverflow(_number(_CONTEXT, refusal), 0, uncounted=True)
+    return ContextOverflow(_number(_CONTEXT, refusal), _number(_ASKED, refusal))
 
 
 def _number(pattern: re.Pattern[str], text: str) -> int:

@@ -22,10 +22,12 @@ from pathlib import Path
 from typing import TypeAlias
 
 from ...errors import AnswerBroken, ConfigurationError, ModelFailed
-from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
 from ._chat_format import Form, messages_of, tools_of
 
-Answering: TypeAlias = Callable[[Sequence[Said], Sequence[Offer], int, Options], AsyncGenerator[Heard, None]]
+Answering: TypeAlias = Callable[
+    [Sequence[Said], Sequence[ToolDefinition], int, Options], AsyncGenerator[AnswerPiece, None]
+]
 """The `chat` method of a backend. The integer is the maximum tokens of the answer, or 0 for the model's own limit."""
 
 FORMAT = 2
@@ -36,7 +38,7 @@ LEAVING_S = 1.0
 """If the reader stopped early during recording, the replay gives it this many extra seconds to stop."""
 
 
-class Recorder:
+class AnswerRecorder:
     """Passes on the answers of another backend, and appends them to a file. Several recorders may share a file.
 
     Args:
@@ -57,8 +59,8 @@ class Recorder:
         self._write("")
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[Heard, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[AnswerPiece, None]:
         """Stream the answer, and record it when it ends or the reader stops."""
         now = asyncio.get_running_loop().time
         before = now()
@@ -74,7 +76,7 @@ class Recorder:
         try:
             async with aclosing(self._answering(said, offers, longest, options)) as pieces:
                 async for piece in pieces:
-                    if piece != Progress(0):
+                    if piece != AnswerProgress(0):
                         note(_written(piece))
                     yield piece
         except ModelFailed as error:
@@ -97,7 +99,7 @@ class Recorder:
             raise ConfigurationError(f"record={str(self._path)!r}: {error.strerror}") from error
 
 
-def question_of(name: str, said: Sequence[Said], offers: Sequence[Offer], options: Options = DEFAULTS) -> Form:
+def question_of(name: str, said: Sequence[Said], offers: Sequence[ToolDefinition], options: Options = DEFAULTS) -> Form:
     """Return a question in the form in which it is recorded."""
     question = {"messages": messages_of([_hashed(each) for each in said]), "model": name, "tools": tools_of(offers)}
     return {**question, "settings": dict(options.settings)} if options.settings else question
@@ -107,13 +109,13 @@ def _hashed(said: Said) -> Said:
     return replace(said, images=tuple(replace(image, data=sha256(image.data).digest()) for image in said.images))
 
 
-def _written(piece: Heard) -> object:
+def _written(piece: AnswerPiece) -> object:
     if isinstance(piece, Call):
         return {"call": [piece.id, piece.name, piece.arguments]}
     if isinstance(piece, Usage):
         return {"usage": [piece.asked, piece.answered]}
     if isinstance(piece, Extra):
         return {"extra": [piece.fields]}
-    if isinstance(piece, Progress):
+    if isinstance(piece, AnswerProgress):
         return {"progress": [piece.size]}
     return piece

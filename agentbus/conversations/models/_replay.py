@@ -17,17 +17,17 @@ from typing import Any, TypeAlias, cast
 from ... import errors
 from ..._validation import shown
 from ...errors import ConfigurationError, ModelFailed, NotRecorded
-from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
 from .._request_repair import repaired
 from ._chat_format import Form, call_of, messages_of
 from ._recording import question_of
 
-Answer: TypeAlias = list[tuple[float, Heard | ModelFailed]]
+Answer: TypeAlias = list[tuple[float, AnswerPiece | ModelFailed]]
 """The pieces of an answer, each with the pause before it in seconds."""
 
 
 @dataclass(slots=True)
-class _Recorded:
+class _RecordedQuestion:
     """A question with its recorded answers. `given` counts the answers replayed so far."""
 
     question: Form
@@ -54,15 +54,15 @@ class Replay:
     def __init__(self, name: str, path: str | Path) -> None:
         self._name = name
         self._path = str(path)
-        self._recorded: dict[str, _Recorded] = {}
+        self._recorded: dict[str, _RecordedQuestion] = {}
         older: set[str] = set()
         for question, answer, has_format in _load(self._path):
             if not name:
                 question["model"] = ""
-            self._recorded.setdefault(key := _key(question), _Recorded(question, [])).answers.append(answer)
+            self._recorded.setdefault(key := _key(question), _RecordedQuestion(question, [])).answers.append(answer)
             older.update(() if has_format else (key,))
-        self._repaired: dict[str, _Recorded] = {}
-        self._by_signatures: dict[str, _Recorded] = {}
+        self._repaired: dict[str, _RecordedQuestion] = {}
+        self._by_signatures: dict[str, _RecordedQuestion] = {}
         for key, recorded in self._recorded.items():
             with suppress(KeyError, TypeError, AttributeError, ConfigurationError):  # such messages need no other form
                 valid = {**recorded.question, "messages": self._repair(recorded.question)}
@@ -71,8 +71,8 @@ class Replay:
                     self._by_signatures.setdefault(_signatures_key(valid), recorded)
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], _: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[Heard, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, options: Options = DEFAULTS
+    ) -> AsyncGenerator[AnswerPiece, None]:
         """The recorded answer. Raises the error with which it ended, or `NotRecorded`."""
         question = question_of(self._name, said, offers, options)
         key = _key(question)
@@ -183,7 +183,7 @@ def _load(path: str) -> list[tuple[Form, Answer, bool]]:
     return found
 
 
-def _piece(written: Any) -> Heard | ModelFailed:
+def _piece(written: Any) -> AnswerPiece | ModelFailed:
     if isinstance(written, str):
         return written
     (what, values), *_ = cast("Mapping[str, Any]", written).items()
@@ -192,4 +192,4 @@ def _piece(written: Any) -> Heard | ModelFailed:
         if isinstance(kind, type) and issubclass(kind, ModelFailed):
             return kind(values[1])
         return ModelFailed(": ".join(values))
-    return {"call": Call, "usage": Usage, "extra": Extra, "progress": Progress}[what](*values)
+    return {"call": Call, "usage": Usage, "extra": Extra, "progress": AnswerProgress}[what](*values)

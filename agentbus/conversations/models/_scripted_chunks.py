@@ -73,7 +73,7 @@ class Parrot:
             yield f"You said: {text}"
 
 
-class Scripted:
+class ScriptedAnswer:
     """Builds the chunks of one answer from what a script yields.
 
     Args:

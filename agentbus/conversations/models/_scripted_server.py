@@ -25,7 +25,7 @@ from typing import Any, Self, cast
 
 from ._chat_format import Form
 from ._function_model import Function, check, results
-from ._scripted_chunks import Chunk, Fault, Parrot, Scripted
+from ._scripted_chunks import Chunk, Fault, Parrot, ScriptedAnswer
 
 MAY_FOLLOW = {
     "": ("system", "user"),
@@ -126,7 +126,7 @@ class ScriptedServer:
         try:
             request: Form = json.loads(body)
             messages, tools = list[Form](request["messages"]), list[Form](request.get("tools") or [])
-            answer = Scripted(str(request.get("model")), messages)
+            answer = ScriptedAnswer(str(request.get("model")), messages)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             _send(
                 writer,
@@ -138,7 +138,7 @@ class ScriptedServer:
         if error_body := self._refuse(messages, answer.asked):
             _send(writer, 400, error_body)
             return
-        stream = _Stream(writer) if request.get("stream") else None
+        stream = _EventStream(writer) if request.get("stream") else None
         try:
             await self._play(answer, stream, writer, (messages, tools))
         except ConnectionError:
@@ -162,7 +162,11 @@ class ScriptedServer:
         return ""
 
     async def _play(
-        self, answer: Scripted, stream: _Stream | None, writer: asyncio.StreamWriter, asked: Sequence[list[Form]]
+        self,
+        answer: ScriptedAnswer,
+        stream: _EventStream | None,
+        writer: asyncio.StreamWriter,
+        asked: Sequence[list[Form]],
     ) -> None:
         finish = ""
         async with aclosing(results(self._script, *asked)) as pieces:
@@ -189,7 +193,7 @@ class ScriptedServer:
             _send(writer, 200, json.dumps(answer.whole(finish)))
 
 
-class _Stream:
+class _EventStream:
     """Writes server-sent events in chunked encoding. `begun` is true once something has been sent."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:

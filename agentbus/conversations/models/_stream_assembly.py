@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
 from ...errors import AnswerBroken, AnswerCutOff, AnswerFiltered
-from .._chat_values import Call, Extra, Heard, Usage
+from .._chat_values import AnswerPiece, Call, Extra, Usage
 from ._chat_format import Form
 from ._extras import Fields, collect, prose_bytes
 
@@ -42,7 +42,7 @@ class _Pieces:
     fields: Form = field(default_factory=dict[str, Any])
 
 
-class Assembly:
+class AnswerAssembler:
     """Collects the chunks of one answer, and checks that the answer is complete.
 
     Args:
@@ -79,7 +79,7 @@ class Assembly:
         except (AttributeError, TypeError, RecursionError) as error:  # the client checks no types
             raise AnswerBroken(f"the model's server sent an invalid chat completion chunk: {error}") from error
 
-    def end(self) -> Iterator[Heard]:
+    def end(self) -> Iterator[AnswerPiece]:
         """Yield the usage, the unknown fields and the tool calls after the stream has ended.
 
         Raises:

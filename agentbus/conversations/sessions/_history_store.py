@@ -33,7 +33,7 @@ AT_ONCE = 64
 """Number of segments that are read concurrently."""
 
 
-class Archive:
+class HistoryStore:
     """Reads and writes the history of one session during one turn.
 
     Args:

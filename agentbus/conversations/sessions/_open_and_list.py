@@ -21,7 +21,7 @@ from ...transports._stream_specs import default
 from .._chat_values import Said
 from ._attachments import remove_everywhere, watch_removals
 from ._codec import decode, decode_head
-from ._history_store import FORGOTTEN_S, Archive, read_rest, removed
+from ._history_store import FORGOTTEN_S, HistoryStore, read_rest, removed
 from ._model import Overflow, SessionInfo
 from ._session import Session
 from ._turn_lease import turn
@@ -86,7 +86,7 @@ async def session(
         raise ConfigurationError(f"keep_s={keep_s} is invalid. Use 1 to {LONGEST_S:.0f} seconds")
     bucket, key = await _opened(ctx), key_of(ctx.me, name)
     async with turn(ctx, bucket, f"{key}.turn", name) as me:
-        archive = Archive(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
+        archive = HistoryStore(bucket, key, name, me, keep_s=keep_s, clock=ctx.clock)
         found = Session(ctx, name, archive, limit=limit, overflow=overflow)
         await found.restore()
         try:
@@ -149,7 +149,7 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
     return False
 
 
-class _Opened(dict[str, Bucket]):
+class _WritableBuckets(dict[str, Bucket]):
     """Caches the bucket for each agent of a node whose write permission has been checked."""
 
     def __init__(self, _: Bus) -> None:
@@ -157,7 +157,7 @@ class _Opened(dict[str, Bucket]):
 
 
 async def _opened(ctx: Context) -> Bucket:
-    opened = ctx._port().bus.shared(_Opened)  # pyright: ignore[reportPrivateUsage]
+    opened = ctx._port().bus.shared(_WritableBuckets)  # pyright: ignore[reportPrivateUsage]
     if ctx.me not in opened:
         bucket = await _bucket(ctx.transport, ctx.realm)
         try:

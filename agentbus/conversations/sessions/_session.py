@@ -17,7 +17,7 @@ from .._chat_values import Said
 from ._attachments import Attachments
 from ._codec import decode, encode
 from ._history_editing import closing, joined, oldest
-from ._history_store import Archive
+from ._history_store import HistoryStore
 from ._model import Overflow, SessionFull
 
 WAIT_S = 10.0
@@ -86,7 +86,7 @@ class Session:
         attachments: Holds the images of the session.
     """
 
-    def __init__(self, ctx: Context, name: str, archive: Archive, *, limit: int, overflow: Overflow) -> None:
+    def __init__(self, ctx: Context, name: str, archive: HistoryStore, *, limit: int, overflow: Overflow) -> None:
         self.ctx = ctx
         self.name = name
         self.summarize: Summarize | None = None

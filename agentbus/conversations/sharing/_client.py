@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from ...agents._context import Context
 from ...errors import Busy, DeadlineExceeded, NoResponders, NotConnected
 from ...storage.turns import TurnInterrupted, sub_turn
-from .._chat_values import DEFAULTS, Heard, Offer, Options, Said
-from .._context_window import Window
+from .._chat_values import DEFAULTS, AnswerPiece, Options, Said, ToolDefinition
+from .._context_window import ContextWindow
 from .._remote_errors import own_errors
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
 
@@ -39,11 +39,11 @@ class SharedModel:
     session: str
     longest: int = 0
     options: Options = DEFAULTS
-    window: Window = field(default_factory=Window)
+    window: ContextWindow = field(default_factory=ContextWindow)
 
     async def chat(
-        self, said: Sequence[Said], offers: Sequence[Offer], longest: int = 0
-    ) -> AsyncGenerator[Heard | None, None]:
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
         """See `Provider`. The host stores the answer of a durable turn, so a resumed turn gets the same answer.
 
         Raises:

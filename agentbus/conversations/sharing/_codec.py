@@ -11,7 +11,7 @@ from ...errors import SchemaMismatch
 from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, ModelPiece, TokenUsage
 from ...wire.v1.sessions_pb2 import SessionHistory
 from ...wire.v1.tools_pb2 import OfferedTool
-from .._chat_values import DEFAULTS, Call, Extra, Heard, Offer, Options, Progress, Said, Usage
+from .._chat_values import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
 from ..models._declaration import check_settings
 from ..sessions import _codec as histories
 
@@ -29,7 +29,7 @@ __all__ = [
 
 def encode_question(
     said: Sequence[Said],
-    offers: Sequence[Offer],
+    offers: Sequence[ToolDefinition],
     *,
     longest: int,
     session: str,
@@ -64,9 +64,9 @@ def decode_options(asked: AskModel) -> Options:
     return Options(settings=settings, schema=schema, timeout_s=chosen.timeout_s if 0 < chosen.timeout_s < 1e9 else 0.0)
 
 
-def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
+def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[ToolDefinition]]:
     """Decode the history and the tools. Raises `SchemaMismatch` if a tool has no valid schema."""
-    offers: list[Offer] = []
+    offers: list[ToolDefinition] = []
     for tool in asked.tools:
         try:
             schema: Any = json.loads(tool.schema)
@@ -74,11 +74,11 @@ def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[Offer]]:
             schema = None
         if not isinstance(schema, dict):
             raise SchemaMismatch(f"tool {tool.name!r}: its schema is not a JSON object")
-        offers.append(Offer(tool.name, tool.description, cast("dict[str, Any]", schema)))
+        offers.append(ToolDefinition(tool.name, tool.description, cast("dict[str, Any]", schema)))
     return histories.decode(asked.history.SerializeToString(), "the question"), offers
 
 
-def encode(piece: Heard | None) -> ModelPiece:
+def encode(piece: AnswerPiece | None) -> ModelPiece:
     """Encode a piece of an answer. None means that the answer restarts."""
     match piece:
         case None:
@@ -92,11 +92,11 @@ def encode(piece: Heard | None) -> ModelPiece:
             return ModelPiece(usage=TokenUsage(asked=max(0, piece.asked), answered=max(0, piece.answered)))
         case Extra():
             return ModelPiece(extra=piece.fields)
-        case Progress():
+        case AnswerProgress():
             return ModelPiece(progress=piece.size)
 
 
-def decode(piece: ModelPiece) -> Heard | None:
+def decode(piece: ModelPiece) -> AnswerPiece | None:
     """Decode a piece of an answer. None means that the answer restarts."""
     match piece.WhichOneof("kind"):
         case "call":
@@ -106,7 +106,7 @@ def decode(piece: ModelPiece) -> Heard | None:
         case "extra":
             return Extra(piece.extra)
         case "progress":
-            return Progress(piece.progress)
+            return AnswerProgress(piece.progress)
         case "again":
             return None
         case _:

@@ -15,8 +15,8 @@ from ...agents._context import Context
 from ...agents._decorators import rpc
 from ...agents._middleware import Handler
 from ...errors import ModelRefused, Unauthorized
-from .._chat_values import DEFAULTS, Extra, Offer, Options, Progress, Provider, Said, Scale, request_size
-from .._context_window import CERTAINLY, Window
+from .._chat_values import DEFAULTS, AnswerProgress, Extra, Options, Provider, Said, Scale, ToolDefinition, request_size
+from .._context_window import CERTAINLY, ContextWindow
 from .._durable_steps import answered
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode_options, decode_question, encode
 
@@ -70,14 +70,14 @@ class HostedModel(Agent):
         model = self._answering(ctx, session=session, turn=turn, options=options)
         async with aclosing(answered(ctx, model, said, offers, asked.longest)) as pieces:
             async for piece in pieces:
-                if has_options or not isinstance(piece, Extra | Progress):
+                if has_options or not isinstance(piece, Extra | AnswerProgress):
                     yield encode(piece)
 
-    def _check_size(self, said: Sequence[Said], offers: Sequence[Offer], assumed: int) -> None:
+    def _check_size(self, said: Sequence[Said], offers: Sequence[ToolDefinition], assumed: int) -> None:
         """Refuse a long history as a server would, so that the caller learns the context size and shortens it."""
         scale, size = Scale.of(said), request_size(said, offers)
         can_shorten = not 0 < assumed <= self.context and any(each.role == "assistant" for each in said)
-        room = Window(self.context, self.longest).room(scale)
+        room = ContextWindow(self.context, self.longest).room(scale)
         if size > (room if can_shorten else scale.size_of(round(CERTAINLY * self.context))):
             raise ModelRefused(
                 f"the model's maximum context length is {self.context} tokens, and the question has about"

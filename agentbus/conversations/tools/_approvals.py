@@ -24,7 +24,7 @@ MAX_BYTES = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Approval:
+class ApprovalRule:
     """The approval that the calls of a tool require.
 
     Attributes:
@@ -37,7 +37,7 @@ class Approval:
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class CallingTurn:
     """The turn that calls a tool.
 
     Attributes:
@@ -49,7 +49,7 @@ class Turn:
     tell: Callable[[str], object]
 
 
-TURN: ContextVar[Turn | None] = ContextVar("the turn that calls a tool", default=None)
+TURN: ContextVar[CallingTurn | None] = ContextVar("the turn that calls a tool", default=None)
 
 
 def lasting(session: str, ctx: Context) -> str:
@@ -74,7 +74,7 @@ async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> A
     asked: asyncio.Queue[str | None] = asyncio.Queue()
 
     async def run() -> list[str]:
-        turn = Turn(session, asked.put_nowait)
+        turn = CallingTurn(session, asked.put_nowait)
         TURN.set(turn)
         report_to(turn.tell)
         return await asyncio.gather(*calls)
@@ -91,7 +91,7 @@ async def together(session: str, calls: Iterable[Coroutine[Any, Any, str]]) -> A
             await asyncio.wait({work})
 
 
-async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], ctx: Context) -> None:
+async def wait_for(approval: ApprovalRule, tool: str, arguments: Mapping[str, Any], ctx: Context) -> None:
     """Wait until the call is approved, or return at once if it needs no approval.
 
     Raises:
@@ -103,7 +103,7 @@ async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], 
     """
     if not asks_for(approval.when, SimpleNamespace(**arguments), ctx.log.bind(tool=tool)):
         return
-    turn = TURN.get() or Turn("", str)
+    turn = TURN.get() or CallingTurn("", str)
     question = _question(approval.name, tool, _shown(ctx.origin, arguments), ctx)
     desk = desk_for(approval, tool, ctx)
     wait = waiting(approval.name, ctx)
@@ -115,7 +115,7 @@ async def wait_for(approval: Approval, tool: str, arguments: Mapping[str, Any], 
             await _ask(desk, question, lambda: stack.enter_context(wait))
 
 
-def desk_for(approval: Approval, tool: str, ctx: Context) -> ApprovalDesk:
+def desk_for(approval: ApprovalRule, tool: str, ctx: Context) -> ApprovalDesk:
     """Return the node's approvals agent. Raises `ConfigurationError` if the node has none."""
     desk = ctx._host.approvals  # pyright: ignore[reportPrivateUsage]
     if desk is None:
@@ -163,7 +163,7 @@ async def _ask(desk: ApprovalDesk, question: Question, asked: Callable[[], objec
         raise error
 
 
-def discreet(approval: Approval) -> Approval:
+def discreet(approval: ApprovalRule) -> ApprovalRule:
     """Return the rule with the text of errors from `when` removed, because these errors are logged."""
     when = approval.when
     return approval if when is None else replace(approval, when=_quiet(when))

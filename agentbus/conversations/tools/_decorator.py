@@ -18,10 +18,10 @@ from ...agents._decorator_validation import check_approval
 from ...agents._decorators import rpc
 from ...agents._registration import BRINGS, NEEDS, Rpc
 from ...errors import DefinitionError, SchemaMismatch
-from ._approvals import Approval, together
+from ._approvals import ApprovalRule, together
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
 from ._function_tool import FunctionTool
-from ._tool_spec import MARK, TIMEOUT_S, Marked, described, marked
+from ._tool_spec import MARK, TIMEOUT_S, ToolSpec, described, marked
 
 _WORD = re.compile(r"[^\W_]+")
 
@@ -78,7 +78,7 @@ def tool(
         if isinstance(timeout_s, bool) or not isinstance(timeout_s, int | float) or not 0 < timeout_s <= LONGEST_S:  # pyright: ignore[reportUnnecessaryIsInstance]
             raise DefinitionError(f"@tool(timeout_s={timeout_s!r}): use a number of seconds above 0, up to a day")
         check_approval("@tool", approval, when)
-        needed = Approval(approval, when) if approval else None
+        needed = ApprovalRule(approval, when) if approval else None
         return partial(_mark, tags=words, timeout_s=float(timeout_s), approval=needed)
     return _mark(function)
 
@@ -92,7 +92,9 @@ def _checked_tags(tags: object) -> tuple[str, ...]:
     return words
 
 
-def _mark(function: F, tags: tuple[str, ...] = (), timeout_s: float = TIMEOUT_S, approval: Approval | None = None) -> F:
+def _mark(
+    function: F, tags: tuple[str, ...] = (), timeout_s: float = TIMEOUT_S, approval: ApprovalRule | None = None
+) -> F:
     if isinstance(function, Rpc):
         raise DefinitionError(f"@tool at {function.__name__}: the method is an @rpc already. Write two methods")
     if not inspect.isfunction(function):
@@ -138,7 +140,7 @@ async def call_tool(self: Agent, call: CallTool, ctx: Context) -> AsyncIterator[
             yield ToolResult(waits_for=piece) if isinstance(piece, str) else ToolResult(text=piece[0])
 
 
-def _longest_s(tool: Marked) -> float:
+def _longest_s(tool: ToolSpec) -> float:
     """Return the timeout to advertise for a tool. An approval may take until the turn's deadline."""
     return tool.timeout_s if tool.approval is None else LONGEST_S
 
@@ -152,7 +154,7 @@ def tools_of(agent: Agent) -> Iterator[FunctionTool]:
             yield FunctionTool(getattr(agent, name), told)
 
 
-def fits(text: str, agent: str, tool: Marked) -> bool:
+def fits(text: str, agent: str, tool: ToolSpec) -> bool:
     """Return whether each word of `text` starts a word in the tool's name, tags or description, or in `agent`."""
     there = _words(" ".join((agent, tool.offer.name, *tool.tags, tool.offer.description)))
     return all(any(word.startswith(wanted) for word in there) for wanted in _words(text))

@@ -15,12 +15,12 @@ from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
 from ...runtime._executor import Executor
 from ...runtime._task_errors import let_go
-from .._chat_values import Offer
+from .._chat_values import ToolDefinition
 from ._approvals import discreet, wait_for
 from ._argument_schema import WrongArguments
-from ._results import Failed, has_secrets, placed, text_of, worded
-from ._tool_spec import Marked, described, marked
-from ._waiting import Clock
+from ._results import FailureText, has_secrets, placed, text_of, worded
+from ._tool_spec import ToolSpec, described, marked
+from ._waiting import ToolTimer
 
 GRACE_S = 1.0
 """Seconds that a tool has to finish after its timeout or cancellation."""
@@ -30,7 +30,7 @@ class Tool(Protocol):
     """The interface of a local or remote tool."""
 
     @property
-    def offer(self) -> Offer:
+    def offer(self) -> ToolDefinition:
         """The definition that is sent to the model."""
         ...
 
@@ -49,10 +49,10 @@ class FunctionTool:
     """A `Tool` that calls a local function or a method of an agent."""
 
     function: Callable[..., Any]
-    marked: Marked
+    marked: ToolSpec
 
     @property
-    def offer(self) -> Offer:
+    def offer(self) -> ToolDefinition:
         """The definition that is sent to the model."""
         return self.marked.offer
 
@@ -62,7 +62,7 @@ class FunctionTool:
         try:
             given = told.arguments.read(arguments)
         except WrongArguments as error:
-            return Failed(error)
+            return FailureText(error)
         if told.approval is not None:
             approval = discreet(told.approval) if secret else told.approval
             left = {name: value for name, value in told.arguments.defaults.items() if name not in given}
@@ -70,26 +70,26 @@ class FunctionTool:
                 await wait_for(approval, told.offer.name, {**given, **left}, ctx)
             except (AgentBusError, ValueError) as error:
                 ctx.log.info("tool not approved", tool=told.offer.name, error=worded(error, secret=secret))
-                return Failed(f"{told.offer.name} was not called: {clip(said(error), 2000)}")
+                return FailureText(f"{told.offer.name} was not called: {clip(said(error), 2000)}")
         if told.arguments.context:
             given[told.arguments.context] = ctx
         begin = partial(self.function, **given)
         work = begin if _is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
             return text_of(await within(told.timeout_s, work, ctx, told.offer.name))
-        except TimeoutUp:
+        except ToolTimeout:
             text = f"{told.offer.name} gave no result within {told.timeout_s:g} s. It may have done its work in part."
-            return Failed(text)
+            return FailureText(text)
         except Exception as error:
             log = ctx.log.bind(tool=told.offer.name, error=worded(error, secret=secret))
             if isinstance(error, AgentBusError):
                 log.info("tool declined")
             else:
                 log.error("tool failed", **placed(error, secret=secret))
-            return Failed(f"{told.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
+            return FailureText(f"{told.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
 
 
-class TimeoutUp(Exception):
+class ToolTimeout(Exception):
     """A tool exceeded its timeout."""
 
 
@@ -120,7 +120,7 @@ async def within(limit_s: float, work: Callable[[], Coroutine[Any, Any, Any]], c
 
     Time spent waiting for an approval does not count. Raises `ToolTimeout`.
     """
-    clock = Clock(limit_s)
+    clock = ToolTimer(limit_s)
 
     async def watched() -> Any:
         clock.watch(ctx)
@@ -141,7 +141,7 @@ async def within(limit_s: float, work: Callable[[], Coroutine[Any, Any, Any]], c
             elif not task.cancelled():
                 task.exception()  # otherwise asyncio logs that it was never retrieved
     if late:
-        raise TimeoutUp
+        raise ToolTimeout
     if task.cancelled():
         raise RuntimeError("it awaited a task that was cancelled elsewhere")
     return task.result()

@@ -12,11 +12,11 @@ from ...agents._context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
 from ...transports._interface import Transport
-from .._chat_values import Offer
-from ._approvals import TURN, Turn
+from .._chat_values import ToolDefinition
+from ._approvals import TURN, CallingTurn
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode
-from ._function_tool import TimeoutUp, within
-from ._results import Failed, cut
+from ._function_tool import ToolTimeout, within
+from ._results import FailureText, cut
 
 NEW_S = 0.05
 """Seconds to wait for replies from agents that this node does not know yet."""
@@ -42,25 +42,27 @@ class AgentTool:
         timeout_s: The timeout of a call.
     """
 
-    offer: Offer
+    offer: ToolDefinition
     name: str
     agents: tuple[str, ...]
     timeout_s: float
 
     async def call(self, arguments: str, ctx: Context) -> str:
         """See `Tool.call`. If an agent is gone, the next one is tried, but a call that has started is not repeated."""
-        turn, limit_s = TURN.get() or Turn("", str), self.timeout_s + WAY_S
+        turn, limit_s = TURN.get() or CallingTurn("", str), self.timeout_s + WAY_S
         call = CallTool(name=self.name, arguments=arguments.encode("utf-8", "replace").decode(), session=turn.session)
         for agent in ctx.rng.sample(self.agents, len(self.agents)):
             try:
                 return await within(limit_s, partial(_result, call, agent, ctx), ctx, self.name)
-            except TimeoutUp:
-                return Failed(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.")
+            except ToolTimeout:
+                return FailureText(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.")
             except (NoResponders, SchemaMismatch):  # the agent is gone, or does not have this tool any more
                 continue
             except AgentBusError as error:
-                return Failed(f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}")
-        return Failed(f"{self.name} is not there any more: no agent that has it is running.")
+                return FailureText(
+                    f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}"
+                )
+        return FailureText(f"{self.name} is not there any more: no agent that has it is running.")
 
 
 async def _result(call: CallTool, agent: str, ctx: Context) -> str:
@@ -71,15 +73,15 @@ async def _result(call: CallTool, agent: str, ctx: Context) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ToolQuery:
     """A search for the tools of other agents, which runs when the turn starts. See `wanted`."""
 
     text: str
 
 
-def wanted(ctx: Context, text: str = "") -> Sequence[Wanted]:
+def wanted(ctx: Context, text: str = "") -> Sequence[ToolQuery]:
     """Select tools of other agents, as in ``tools=[*wanted(ctx, "library")]``. The turn searches with `find`."""
-    return (Wanted(text),)
+    return (ToolQuery(text),)
 
 
 async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
@@ -92,7 +94,7 @@ async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
     Raises:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
-    agents: dict[str, tuple[Offer, float, list[str]]] = {}
+    agents: dict[str, tuple[ToolDefinition, float, list[str]]] = {}
     for agent, found in sorted((await _ask(ctx, text)).items()):
         for offer, timeout_s in decode(found):
             same = agents.setdefault(repr((offer, timeout_s)), (offer, timeout_s, []))

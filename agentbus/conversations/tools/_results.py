@@ -15,7 +15,7 @@ from pydantic_core import to_json
 
 from ...errors import said
 from ...observability._tracebacks import traced
-from .._chat_values import Offer
+from .._chat_values import ToolDefinition
 
 SECRET = "(secret)"
 """Replaces a value that must not be shown or logged."""
@@ -25,7 +25,7 @@ LONGEST = 32_768
 """Maximum characters of a result that a model receives."""
 
 
-class Failed(str):
+class FailureText(str):
     """A tool result that explains to the model why the call failed."""
 
     __slots__ = ()
@@ -61,7 +61,7 @@ def cut(text: str) -> str:
     return text.encode("utf-8", "replace").decode()  # without lone surrogates, which no message can carry
 
 
-def has_secrets(offer: Offer) -> bool:
+def has_secrets(offer: ToolDefinition) -> bool:
     """Return whether the schema of a tool has a secret argument."""
     return "'writeOnly': True" in str(offer.schema)
 

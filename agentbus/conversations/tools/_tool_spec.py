@@ -14,8 +14,8 @@ from textwrap import dedent
 from typing import Any
 
 from ...errors import DefinitionError
-from .._chat_values import Offer
-from ._approvals import Approval
+from .._chat_values import ToolDefinition
+from ._approvals import ApprovalRule
 from ._argument_schema import Arguments
 from ._codec import NAME
 
@@ -39,7 +39,7 @@ MARK = "__agentbus_tool__"
 
 
 @dataclass(frozen=True, slots=True)
-class Marked:
+class ToolSpec:
     """The specification of a function as a tool.
 
     Attributes:
@@ -50,22 +50,22 @@ class Marked:
         approval: The approval that a call requires, or None.
     """
 
-    offer: Offer
+    offer: ToolDefinition
     arguments: Arguments
     tags: tuple[str, ...] = ()
     timeout_s: float = TIMEOUT_S
-    approval: Approval | None = None
+    approval: ApprovalRule | None = None
 
 
 def described(
     function: Callable[..., Any],
     tags: tuple[str, ...] = (),
     timeout_s: float = TIMEOUT_S,
-    approval: Approval | None = None,
+    approval: ApprovalRule | None = None,
     *,
     method: bool = False,
     names: Mapping[str, Any] | None = None,
-) -> Marked:
+) -> ToolSpec:
     """Build the specification of a function. See `Arguments` for `method` and `names`. Raises `DefinitionError`."""
     name = getattr(function, "__name__", "")
     where = f"tool {getattr(function, '__qualname__', repr(function))}"
@@ -79,13 +79,13 @@ def described(
     if not text:
         raise DefinitionError(f"{where} has no description for the model. Write a docstring that says what it does")
     taken = Arguments(function, method=method, described=arguments, names=names)
-    return Marked(Offer(name, text, taken.schema), taken, tags, timeout_s, approval)
+    return ToolSpec(ToolDefinition(name, text, taken.schema), taken, tags, timeout_s, approval)
 
 
-def marked(member: object) -> Marked | None:
+def marked(member: object) -> ToolSpec | None:
     """Return the specification that `@tool` stored on a function or method, or None if there is none."""
     found = getattr(member, MARK, None)
-    return found if isinstance(found, Marked) else None
+    return found if isinstance(found, ToolSpec) else None
 
 
 def read_docstring(text: str) -> tuple[str, dict[str, str]]:

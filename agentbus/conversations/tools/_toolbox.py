@@ -10,13 +10,13 @@ from typing import Any, TypeAlias
 from ...agents._context import Context
 from ...messaging._serialization import clip
 from .._activity_records import act
-from .._chat_values import Call, Offer
+from .._chat_values import Call, ToolDefinition
 from ._approvals import desk_for
 from ._function_tool import FunctionTool, Tool, as_tool
-from ._remote_tools import Wanted, find
-from ._results import SECRET, Failed, has_secrets
+from ._remote_tools import ToolQuery, find
+from ._results import SECRET, FailureText, has_secrets
 
-Given: TypeAlias = Tool | Wanted | Callable[..., Any]
+Given: TypeAlias = Tool | ToolQuery | Callable[..., Any]
 """The values that ``tools=`` accepts."""
 
 
@@ -29,7 +29,7 @@ class Toolbox:
 
     def __init__(self, tools: Mapping[str, Tool]) -> None:
         self._tools = tools
-        self.offers: Sequence[Offer] = [replace(tool.offer, name=name) for name, tool in tools.items()]
+        self.offers: Sequence[ToolDefinition] = [replace(tool.offer, name=name) for name, tool in tools.items()]
 
     async def call(self, call: Call, ctx: Context) -> str:
         """The result of a call, or what went wrong, as text for the model."""
@@ -40,7 +40,7 @@ class Toolbox:
         secret = has_secrets(tool.offer)
         with act(ctx, f"calls {call.name}", arguments=SECRET if secret else call.arguments) as facts:
             result = await tool.call(call.arguments, ctx)
-            told = "error" if isinstance(result, Failed) else "result"
+            told = "error" if isinstance(result, FailureText) else "result"
             facts[told] = SECRET if secret else str(result)
         return str(result)
 
@@ -54,11 +54,11 @@ async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
     asked = list(given)
-    texts = list(dict.fromkeys(each.text for each in asked if isinstance(each, Wanted)))
+    texts = list(dict.fromkeys(each.text for each in asked if isinstance(each, ToolQuery)))
     found = dict(zip(texts, await asyncio.gather(*(find(ctx, text) for text in texts)), strict=True))
     tools: dict[str, Tool] = {}
     for each in asked:
-        for tool in found[each.text] if isinstance(each, Wanted) else [as_tool(each)]:
+        for tool in found[each.text] if isinstance(each, ToolQuery) else [as_tool(each)]:
             if isinstance(tool, FunctionTool) and tool.marked.approval is not None:
                 desk_for(tool.marked.approval, tool.offer.name, ctx)
             if tool not in tools.values():

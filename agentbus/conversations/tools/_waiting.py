@@ -51,7 +51,7 @@ def _tell_requester(ctx: Context, approval: str) -> None:
     send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(waits_for=approval))  # pyright: ignore[reportPrivateUsage]
 
 
-class Clock:
+class ToolTimer:
     """The timeout of one tool call. It is paused while the call waits for an approval.
 
     Attributes:

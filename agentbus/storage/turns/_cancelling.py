@@ -8,7 +8,7 @@ from ...agents._cross_thread_calls import in_loop
 from ...agents._requests import Speaker
 from ...messaging._port import Port
 from ._codec import CancelTurn, TurnCancelled
-from ._journal_store import Shelf
+from ._journal_store import JournalStore
 from ._journal_writer import key_of
 from ._model import missing
 
@@ -21,7 +21,7 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
 
 async def _agent_of(port: Port, turn: str) -> str:
     """Return the name of the agent that runs a turn. Raises `TurnNotFound`."""
-    bucket = await port.bus.shared(Shelf).bucket()
+    bucket = await port.bus.shared(JournalStore).bucket()
     keys = await bucket.keys(f"{key_of('*', turn)}.0")
     if not keys:
         raise missing(turn)

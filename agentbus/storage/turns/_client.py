@@ -13,7 +13,7 @@ from ...errors import SubjectError
 from ...messaging._port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
-from ._journal_reader import Followed
+from ._journal_reader import FollowedAnswer
 
 __all__ = ["DurableRpc", "cancel", "follow"]
 
@@ -22,7 +22,7 @@ R = TypeVar("R", bound=Message)
 
 def follow(port: Port, turn: str, kind: type[R], after: int) -> Answer[R]:
     """See `Node.follow`."""
-    return Followed(port, _checked(turn), kind, after)
+    return FollowedAnswer(port, _checked(turn), kind, after)
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:

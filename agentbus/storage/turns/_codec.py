@@ -12,7 +12,7 @@ from ...errors import AgentBusError, CheckpointInvalid, revive
 from ...messaging._serialization import full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
 from ...wire.v1.turns_pb2 import CancelTurn, JoinTurn, StepOutcome, TurnAsked, TurnCancelled, TurnJoined, TurnRecord
-from ._machine import Begun, Done, Ended, Entry, Part, Step, SubTurn, Taken
+from ._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
 
 __all__ = [
     "HEAD",
@@ -36,19 +36,19 @@ HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
 def encode(entry: Entry) -> bytes:
     wire = TurnRecord.Entry()
     match entry:
-        case Taken():
+        case TurnClaimed():
             wire.taken.event, wire.taken.node = entry.event, entry.node
-        case Part():
+        case PartEntry():
             wire.part = entry.payload
-        case Begun():
+        case StepStarted():
             wire.begun.CopyFrom(_step(entry.step))
-        case Done():
+        case StepFinished():
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.outcome = entry.outcome
         case SubTurn():  # older releases refuse a new kind of entry, and ignore a new field
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.sub_turn = entry.id
-        case Ended():
+        case TurnEnded():
             wire.ended.SetInParent()
             if entry.failure is not None:
                 wire.ended.failure.CopyFrom(to_failure(entry.failure))
@@ -110,24 +110,24 @@ def decode_outcome(outcome: bytes, what: str) -> Any:
             return json.loads(read.json)
 
 
-def _step(step: Step) -> TurnRecord.Step:
+def _step(step: StepId) -> TurnRecord.Step:
     return TurnRecord.Step(name=step.name, number=step.number)
 
 
 def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
     match wire.WhichOneof("kind"):
         case "taken":
-            return Taken(wire.taken.event, wire.taken.node)
+            return TurnClaimed(wire.taken.event, wire.taken.node)
         case "part":
-            return Part(wire.part)
+            return PartEntry(wire.part)
         case "begun":
-            return Begun(Step(wire.begun.name, wire.begun.number))
+            return StepStarted(StepId(wire.begun.name, wire.begun.number))
         case "done" if wire.done.sub_turn:
-            return SubTurn(Step(wire.done.step.name, wire.done.step.number), wire.done.sub_turn)
+            return SubTurn(StepId(wire.done.step.name, wire.done.step.number), wire.done.sub_turn)
         case "done":
-            return Done(Step(wire.done.step.name, wire.done.step.number), wire.done.outcome)
+            return StepFinished(StepId(wire.done.step.name, wire.done.step.number), wire.done.outcome)
         case "ended":
-            return Ended(_error(wire.ended.failure) if wire.ended.HasField("failure") else None)
+            return TurnEnded(_error(wire.ended.failure) if wire.ended.HasField("failure") else None)
         case _:
             raise CheckpointInvalid(f"{what}: its journal has an entry that this release does not know")
 

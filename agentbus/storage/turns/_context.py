@@ -11,8 +11,8 @@ from typing import Any, TypeVar, cast
 from ...agents._context import Context
 from ...errors import AgentBusError, PayloadTooLarge
 from ._codec import TurnAsked, decode_outcome, encode_outcome
-from ._journal_writer import Journal
-from ._machine import Begun, Course, Done, Step, SubTurn
+from ._journal_writer import TurnJournal
+from ._machine import ReplayState, StepFinished, StepId, StepStarted, SubTurn
 
 T = TypeVar("T")
 
@@ -78,7 +78,7 @@ def sub_turn(ctx: Context, name: str) -> Generator[str, None, None]:
 
 
 @contextmanager
-def _doing(step: Step) -> Generator[None, None, None]:
+def _doing(step: StepId) -> Generator[None, None, None]:
     before = _within.set(f"{step.name} {step.number}/")
     try:
         yield
@@ -91,7 +91,7 @@ class TurnContext(Context):
 
     __slots__ = ("_asked", "_course", "_journal")
 
-    def __init__(self, ctx: Context, asked: TurnAsked, journal: Journal, course: Course) -> None:
+    def __init__(self, ctx: Context, asked: TurnAsked, journal: TurnJournal, course: ReplayState) -> None:
         super().__init__(ctx._host, ctx._inbound, ctx._index, ctx._attempt)  # pyright: ignore[reportPrivateUsage]
         self._asked = asked
         self._journal = journal
@@ -130,7 +130,7 @@ class TurnContext(Context):
         yield turn
         self._course.sub_turns.discard(turn)
 
-    def _id_of(self, step: Step) -> str:
+    def _id_of(self, step: StepId) -> str:
         # The turn's id may be reused once the journal is gone. The id of the event is never reused.
         return f"{super().message_id} {step.name} {step.number}"
 
@@ -159,7 +159,7 @@ class TurnContext(Context):
         if again is not None:
             if self._course.begin(step):
                 yield again
-            self._journal.add(Begun(step))
+            self._journal.add(StepStarted(step))
         found: Any = []
         async with aclosing(cast("Any", function(*args))) as pieces:
             while True:
@@ -175,19 +175,19 @@ class TurnContext(Context):
                 yield piece
         await self._keep(step, found)
 
-    async def _keep(self, step: Step, value: Any) -> Any:
+    async def _keep(self, step: StepId, value: Any) -> Any:
         """Store the result or error of a step, and return or raise it exactly as a replay would."""
         try:
             outcome = encode_outcome(value)
-            self._journal.add(Done(step, outcome))
+            self._journal.add(StepFinished(step, outcome))
         except (TypeError, PayloadTooLarge) as error:
             value = error
             outcome = encode_outcome(error)
-            self._journal.add(Done(step, outcome))
+            self._journal.add(StepFinished(step, outcome))
         await self._journal.stored()
         return self._given(step, outcome, value)
 
-    def _given(self, step: Step, outcome: bytes, cause: Any = None) -> Any:
+    def _given(self, step: StepId, outcome: bytes, cause: Any = None) -> Any:
         value = decode_outcome(outcome, f"step {step.name!r} of turn {self.message_id}")
         if isinstance(value, AgentBusError):
             raise value from cause

@@ -22,8 +22,8 @@ from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFai
 from ...messaging._port_replies import send_note
 from ...messaging._serialization import Signs, full_name
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
-from ._journal_reader import BEGUN_S, Parts
-from ._journal_store import BUCKET, Shelf
+from ._journal_reader import BEGUN_S, JournalReader
+from ._journal_store import BUCKET, JournalStore
 from ._model import SILENT_S
 from ._runner import run
 
@@ -71,9 +71,9 @@ class DurableRpc(Rpc[Q, R]):
         raise DefinitionError(f"{self.__name__}: write @rpc(..., durable=True) above the other decorators")
 
 
-async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], turn: str) -> Parts[R]:
+async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], turn: str) -> JournalReader[R]:
     """Store a request, and return a reader for its reply."""
-    shelf = ctx._port().bus.shared(Shelf)  # pyright: ignore[reportPrivateUsage]
+    shelf = ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
     turn = turn or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"  # a plain NATS client sends no id
     asked = TurnAsked(
         format=FORMAT,
@@ -95,7 +95,7 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
         if not perhaps_stored:
             _announce(ctx, Signs.Turn())
         raise
-    return Parts(await shelf.bucket(), turn, reply, agent=ctx.me)
+    return JournalReader(await shelf.bucket(), turn, reply, agent=ctx.me)
 
 
 def _announce(ctx: Context, turn: Signs.Turn) -> None:
@@ -103,7 +103,7 @@ def _announce(ctx: Context, turn: Signs.Turn) -> None:
     send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(turn=turn))  # pyright: ignore[reportPrivateUsage]
 
 
-async def _begin(ctx: Context, shelf: Shelf, turn: str) -> None:
+async def _begin(ctx: Context, shelf: JournalStore, turn: str) -> None:
     journal = await shelf.journal(ctx.me, turn)
     try:
         await journal.begin()
@@ -152,7 +152,7 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
 
 @rpc(CancelTurn, TurnCancelled, concurrency=AT_ONCE)
 async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancelled:
-    journal = await ctx._port().bus.shared(Shelf).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
+    journal = await ctx._port().bus.shared(JournalStore).journal(ctx.me, asked.id)  # pyright: ignore[reportPrivateUsage]
     await journal.cancel()
     return TurnCancelled()
 
@@ -162,9 +162,9 @@ async def _join_turn(agent: Agent, asked: JoinTurn, ctx: Context) -> TurnJoined:
     spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == asked.behavior), None)
     if spec is None or spec.join is None:
         raise SchemaMismatch(f"agent {ctx.me!r} has no behavior {asked.behavior!r} with join=")
-    bucket = await ctx._port().bus.shared(Shelf).bucket()  # pyright: ignore[reportPrivateUsage]
+    bucket = await ctx._port().bus.shared(JournalStore).bucket()  # pyright: ignore[reportPrivateUsage]
     found: list[Message] = []
-    async with Parts(bucket, asked.id, spec.reply, agent=ctx.me, begun_s=BEGUN_S) as parts:
+    async with JournalReader(bucket, asked.id, spec.reply, agent=ctx.me, begun_s=BEGUN_S) as parts:
         while (part := await parts.next()) is not None:
             found.append(part)
     return TurnJoined(answer=spec.join(found).SerializeToString())

@@ -17,9 +17,9 @@ from ...messaging._serialization import full_name
 from .._bucket import Bucket
 from .._model import Entry as Value
 from ._codec import decode
-from ._journal_store import Shelf
+from ._journal_store import JournalStore
 from ._journal_writer import key_of
-from ._machine import Ended, Entry, Part
+from ._machine import Entry, PartEntry, TurnEnded
 from ._model import SILENT_S, missing
 
 R = TypeVar("R", bound=Message)
@@ -28,7 +28,7 @@ BEGUN_S = 5.0
 """Seconds within which a followed turn must have been requested, and also started unless a process died."""
 
 
-class Parts(Generic[R]):
+class JournalReader(Generic[R]):
     """Streams the stored and future chunks of a turn until the turn ends. Use it with ``async with``.
 
     Args:
@@ -79,7 +79,7 @@ class Parts(Generic[R]):
             AgentBusError: The turn ended with this error.
         """
         entry = await self.entry()
-        if isinstance(entry, Ended):
+        if isinstance(entry, TurnEnded):
             if entry.failure is not None:
                 raise entry.failure
             return None
@@ -88,17 +88,17 @@ class Parts(Generic[R]):
         except DecodeError as error:
             raise SchemaMismatch(f"a part of the turn is not a {full_name(self._kind)}: {error}") from None
 
-    async def entry(self) -> Part | Ended:
+    async def entry(self) -> PartEntry | TurnEnded:
         """Like `next`, but returns the part without parsing it, and the turn's end instead of raising its error."""
         while True:
             while not self._entries:
                 self._take(await self._value())
             entry = self._entries[0]
-            if isinstance(entry, Ended):  # the end stays in the queue for later calls
+            if isinstance(entry, TurnEnded):  # the end stays in the queue for later calls
                 self.ended = True
                 return entry
             self._entries.popleft()
-            if not isinstance(entry, Part):
+            if not isinstance(entry, PartEntry):
                 continue
             if not self._skip:
                 return entry
@@ -124,7 +124,7 @@ class Parts(Generic[R]):
         self._entries.extend(decode(value.value, f"turn {self._turn}"))
 
 
-class Followed(Answer[R]):
+class FollowedAnswer(Answer[R]):
     """The reply of a followed turn: ``async with node.follow(...) as answer: async for part in answer: ...``.
 
     Leaving the block does not end the turn.
@@ -138,7 +138,7 @@ class Followed(Answer[R]):
             raise ConfigurationError(f"after={after!r} is invalid. Pass the number of parts that were already read")
         self._turn = turn
         self._after = after
-        self._parts: Parts[R] | None = None
+        self._parts: JournalReader[R] | None = None
 
     @property
     def id(self) -> str:
@@ -150,8 +150,8 @@ class Followed(Answer[R]):
         return self
 
     async def _open(self) -> None:
-        bucket = await self._port.bus.shared(Shelf).bucket()
-        parts = Parts(bucket, self._turn, self._kind, after=self._after, begun_s=BEGUN_S)
+        bucket = await self._port.bus.shared(JournalStore).bucket()
+        parts = JournalReader(bucket, self._turn, self._kind, after=self._after, begun_s=BEGUN_S)
         self._parts = await parts.__aenter__()
 
     async def __aexit__(self, *_: object) -> None:

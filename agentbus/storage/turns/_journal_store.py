@@ -10,7 +10,7 @@ from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...transports._stream_specs import default
 from .._bucket import Bucket
-from ._journal_writer import Journal, key_of
+from ._journal_writer import TurnJournal, key_of
 
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
@@ -21,14 +21,14 @@ ENDED_S = 3600.0
 """Minimum seconds for which a journal is kept after its turn has ended."""
 
 
-class Shelf:
+class JournalStore:
     """A node's access to the journals of durable turns. Get it with `Bus.shared`."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._lock = asyncio.Lock()
         self._bucket: Bucket | None = None
-        self._ended: deque[tuple[float, Journal]] = deque()
+        self._ended: deque[tuple[float, TurnJournal]] = deque()
 
     async def bucket(self) -> Bucket:
         """Return the bucket, which is created on first use. Raises `StorageFailed`, `Unauthorized`."""
@@ -43,11 +43,11 @@ class Shelf:
                 )
             return self._bucket
 
-    async def journal(self, agent: str, turn: str) -> Journal:
+    async def journal(self, agent: str, turn: str) -> TurnJournal:
         """The journal of a turn of that agent."""
-        return Journal(await self.bucket(), key_of(agent, turn), turn)
+        return TurnJournal(await self.bucket(), key_of(agent, turn), turn)
 
-    async def ended(self, journal: Journal) -> None:
+    async def ended(self, journal: TurnJournal) -> None:
         """Schedule the removal of an ended turn's journal, and remove those that are due. Any others expire."""
         now = self._bus.loop.time()
         self._ended.append((now + ENDED_S, journal))

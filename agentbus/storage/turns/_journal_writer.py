@@ -15,7 +15,7 @@ from hashlib import sha256
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, PayloadTooLarge, StorageFailed, StorageFull
 from .._model import Delete, Store
 from ._codec import HEAD, decode, encode
-from ._machine import Course, Ended, Entry, Taken
+from ._machine import Entry, ReplayState, TurnClaimed, TurnEnded
 from ._model import TurnLost, cancelled, missing
 
 KEEP_S = 7 * 86400
@@ -39,7 +39,7 @@ def key_of(agent: str, turn: str) -> str:
     return f"{agent}.turns.{sha256(turn.encode('utf-8', 'replace')).hexdigest()[:40]}"
 
 
-class Journal:
+class TurnJournal:
     """Reads, claims and appends to the journal of one turn.
 
     Args:
@@ -71,7 +71,7 @@ class Journal:
         """Whether the turn was asked for, and its journal has not been removed."""
         return bool(await self._store.revision(f"{self._key}.0"))
 
-    async def take(self, taken: Taken, *, first: bool) -> Course | None:
+    async def take(self, taken: TurnClaimed, *, first: bool) -> ReplayState | None:
         """Claim the turn, fence off all other processes, and return the state to replay.
 
         The result is None if the turn has ended, or if another event has started it.
@@ -84,7 +84,7 @@ class Journal:
             CheckpointInvalid: The journal is damaged or incomplete.
         """
         self._next = 1
-        course = Course() if first else await self.read()
+        course = ReplayState() if first else await self.read()
         while self._next and course.ended is None and course.event in ("", taken.event):  # 0 means removed
             try:
                 await self._write(encode(taken))
@@ -94,9 +94,9 @@ class Journal:
                 return course
         return None
 
-    async def read(self) -> Course:
+    async def read(self) -> ReplayState:
         """Read the whole journal."""
-        course, self._next, self._size = Course(), 0, 0
+        course, self._next, self._size = ReplayState(), 0, 0
         for value in await self._store.entries(f"{self._key}.*"):
             if value.key != f"{self._key}.{self._next}":
                 raise CheckpointInvalid(f"{self._what}: its journal is incomplete, because the turn has taken too long")
@@ -112,7 +112,7 @@ class Journal:
             if not self._next:
                 raise missing(self._turn)
             try:
-                await self._write(encode(Ended(cancelled())))
+                await self._write(encode(TurnEnded(cancelled())))
             except Conflict:
                 continue
             return
@@ -134,7 +134,7 @@ class Journal:
                 f"{self._what}: a part or a step result has {len(data)} bytes, but a journal entry takes at most "
                 f"{most}. Put it into ctx.content, and pass on its address"
             )
-        if self._size + len(data) > LARGEST and not isinstance(entry, Ended):
+        if self._size + len(data) > LARGEST and not isinstance(entry, TurnEnded):
             raise PayloadTooLarge(
                 f"{self._what}: its journal would have more than {LARGEST >> 20} MiB. Put large results into "
                 "ctx.content, or split the work into several turns"

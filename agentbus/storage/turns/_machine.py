@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
 
-class Step(NamedTuple):
+class StepId(NamedTuple):
     """Identifies a step by its name and its zero-based number among the steps of that name."""
 
     name: str
@@ -22,7 +22,7 @@ class Step(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class TurnClaimed:
     """A process has started or resumed the turn. `event` is the id of the event that delivered the turn."""
 
     event: str
@@ -30,24 +30,24 @@ class Taken:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class PartEntry:
     """The next chunk of the reply, as serialized protobuf."""
 
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Begun:
+class StepStarted:
     """A streaming step has started."""
 
-    step: Step
+    step: StepId
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class StepFinished:
     """A step has ended. `outcome` is its encoded value or error."""
 
-    step: Step
+    step: StepId
     outcome: bytes
 
 
@@ -55,21 +55,21 @@ class Done:
 class SubTurn:
     """The handler is about to ask for a turn of another agent, which must not outlive this turn."""
 
-    step: Step
+    step: StepId
     id: str
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class TurnEnded:
     """The turn has ended. Without a `failure`, the reply is complete."""
 
     failure: Exception | None = None
 
 
-Entry: TypeAlias = Taken | Part | Begun | Done | SubTurn | Ended
+Entry: TypeAlias = TurnClaimed | PartEntry | StepStarted | StepFinished | SubTurn | TurnEnded
 
 
-class Course:
+class ReplayState:
     """Tracks which chunks and steps of a turn are already in the journal, so that a replay does not repeat them.
 
     Attributes:
@@ -80,27 +80,27 @@ class Course:
 
     def __init__(self) -> None:
         self.event = ""
-        self.ended: Ended | None = None
+        self.ended: TurnEnded | None = None
         self.sub_turns: set[str] = set()
         self._left = 0  # stored chunks that the replay has not reached yet
-        self._begun: dict[Step, int] = {}  # the number of chunks before each step
-        self._done: dict[Step, bytes] = {}
+        self._begun: dict[StepId, int] = {}  # the number of chunks before each step
+        self._done: dict[StepId, bytes] = {}
         self._made: Counter[str] = Counter()
 
     def read(self, entry: Entry) -> None:
         """Apply the next journal entry. All entries are read before the handler starts."""
         match entry:
-            case Taken():
+            case TurnClaimed():
                 self.event = self.event or entry.event
-            case Part():
+            case PartEntry():
                 self._left += 1
-            case Begun():
+            case StepStarted():
                 self._left = self._begun.setdefault(entry.step, self._left)
-            case Done():
+            case StepFinished():
                 self._done[entry.step] = entry.outcome
             case SubTurn():
                 self.sub_turns.add(entry.id)
-            case Ended():
+            case TurnEnded():
                 self.ended = self.ended or entry
 
     def speak(self) -> bool:
@@ -110,13 +110,13 @@ class Course:
             return False
         return True
 
-    def make(self, name: str) -> tuple[Step, bytes | None]:
+    def make(self, name: str) -> tuple[StepId, bytes | None]:
         """Return the id of the next step with this name, and its outcome if the step has already run."""
-        step = Step(name, self._made[name])
+        step = StepId(name, self._made[name])
         self._made[name] += 1
         return step, self._done.get(step)
 
-    def begin(self, step: Step) -> bool:
+    def begin(self, step: StepId) -> bool:
         """Start a streaming step, and return whether an earlier attempt at it yielded chunks."""
         again = step in self._begun and self._left > 0
         if again:

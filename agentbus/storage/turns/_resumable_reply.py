@@ -19,9 +19,9 @@ from ...messaging._request_call import RequestCall, Responder
 from ...messaging._serialization import Pace
 from ...messaging._stream_reader import ResponderStream, StreamingCall
 from ._codec import JoinTurn, TurnJoined
-from ._journal_reader import Parts
-from ._journal_store import TIMEOUT_S, Shelf
-from ._machine import Ended, Part
+from ._journal_reader import JournalReader
+from ._journal_store import TIMEOUT_S, JournalStore
+from ._machine import PartEntry, TurnEnded
 from ._model import TurnInterrupted
 
 CONTINUE_S = 60.0
@@ -36,10 +36,10 @@ RETRY_S = 1.0
 
 async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) -> None:
     """Delivers the rest of the answer to a call. `lost` is the error that would have ended the call."""
-    assert call.port is not None
+    assert isinstance(call.port, Port)
     assert responder.turn is not None
     kind = responder.turn.type
-    reader = _Reader(call.port, responder.source, responder.turn.id, lost)
+    reader = _ResumingReader(call.port, responder.source, responder.turn.id, lost)
     try:
         if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
@@ -55,7 +55,7 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
         call.port.bus.lookout.leave(call, responder)
 
 
-class _Reader:
+class _ResumingReader:
     """Reads one journal through outages of the broker.
 
     Attributes:
@@ -94,14 +94,14 @@ class _Reader:
                 return joined.answer
 
     async def _follow(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
-        bucket = await self._port.bus.shared(Shelf).bucket()
-        async with Parts(bucket, self._turn, Message, agent=self._agent, after=self.parts) as journal:
+        bucket = await self._port.bus.shared(JournalStore).bucket()
+        async with JournalReader(bucket, self._turn, Message, agent=self._agent, after=self.parts) as journal:
             while True:
                 left_s = self._alive_s + CONTINUE_S - self._now()
                 entry = await _next(journal, min(PING_S, max(RETRY_S, left_s)))
                 if entry is not None:
                     self._alive_s = self._now()
-                if isinstance(entry, Ended):
+                if isinstance(entry, TurnEnded):
                     assert entry.failure is None or isinstance(entry.failure, AgentBusError)
                     return entry.failure
                 if entry is not None:
@@ -116,7 +116,7 @@ class _Reader:
                     return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
 
     async def _is_stored(self) -> bool:
-        return await (await self._port.bus.shared(Shelf).journal(self._agent, self._turn)).exists()
+        return await (await self._port.bus.shared(JournalStore).journal(self._agent, self._turn)).exists()
 
     async def _is_hosted(self) -> bool:
         with suppress(AgentBusError):
@@ -139,7 +139,7 @@ class _Reader:
         )
 
 
-async def _next(journal: Parts[Message], timeout_s: float) -> Part | Ended | None:
+async def _next(journal: JournalReader[Message], timeout_s: float) -> PartEntry | TurnEnded | None:
     """The next entry, or None if none comes in time."""
     try:
         async with asyncio.timeout(timeout_s):

@@ -16,9 +16,9 @@ from ...runtime._task_errors import failure_of
 from ._cancelling import cancel
 from ._codec import TurnAsked
 from ._context import TurnContext
-from ._journal_store import Shelf
-from ._journal_writer import Journal
-from ._machine import Course, Ended, Part, Taken
+from ._journal_store import JournalStore
+from ._journal_writer import TurnJournal
+from ._machine import PartEntry, ReplayState, TurnClaimed, TurnEnded
 from ._model import TurnLost, TurnNotFound, died
 
 ARRIVAL_S = 1.0
@@ -41,10 +41,10 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
         Superseded: Another process has taken over the turn.
         StorageFailed: The journal cannot be written. The turn is continued later.
     """
-    shelf, delivery = ctx._port().bus.shared(Shelf), ctx.delivery  # pyright: ignore[reportPrivateUsage]
+    shelf, delivery = ctx._port().bus.shared(JournalStore), ctx.delivery  # pyright: ignore[reportPrivateUsage]
     assert delivery is not None
     journal = await shelf.journal(ctx.me, asked.id)
-    course = await journal.take(Taken(ctx.message_id, ctx.node), first=delivery.attempt == 1)
+    course = await journal.take(TurnClaimed(ctx.message_id, ctx.node), first=delivery.attempt == 1)
     if course is None:
         if delivery.attempt > 1 and (course := await journal.read()).ended is not None:
             await _cancel_sub_turns(ctx, course)  # its process may have died before it could do that
@@ -57,7 +57,7 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
                 error = died()
             else:
                 error = await _handle(TurnContext(ctx, asked, journal, course), reply, speak, journal, course)
-            journal.add(Ended(error))
+            journal.add(TurnEnded(error))
             journal.close()
     except BaseExceptionGroup as errors:
         (raised,) = errors.exceptions
@@ -71,7 +71,7 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
     return error
 
 
-async def _cancel_sub_turns(ctx: Context, course: Course) -> None:
+async def _cancel_sub_turns(ctx: Context, course: ReplayState) -> None:
     """Cancels what a turn that has ended has left running at other agents."""
     for turn in sorted(course.sub_turns):
         try:
@@ -87,7 +87,7 @@ async def _cancel_sub_turns(ctx: Context, course: Course) -> None:
 
 
 async def _handle(
-    ctx: TurnContext, reply: type[Message], speak: Speak, journal: Journal, course: Course
+    ctx: TurnContext, reply: type[Message], speak: Speak, journal: TurnJournal, course: ReplayState
 ) -> Exception | None:
     """Run the handler, and store its new chunks. Return the error that ended it, if any."""
 
@@ -96,7 +96,7 @@ async def _handle(
             if not isinstance(part, reply):
                 raise TypeError(f"the turn has yielded a {type(part).__name__}, not a {full_name(reply)}")
             if course.speak():
-                journal.add(Part(part.SerializeToString()))
+                journal.add(PartEntry(part.SerializeToString()))
             if journal.behind:
                 await journal.stored()
 

@@ -13,7 +13,7 @@ from agentbus import Agent, Context, Node, on_start, rpc
 from agentbus._subjects import Subjects
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.budgets import Budget, declare, list_budgets
-from agentbus.conversations.budgets._account_server import Signer
+from agentbus.conversations.budgets._account_server import PaymentSigner
 from agentbus.conversations.budgets._model import Terms
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.messaging._budget_references import Payment
@@ -190,7 +190,7 @@ def test_a_payment_ends_when_its_account_may_have_been_forgotten() -> None:
         subjects=Subjects("city"),
         clock_us=lambda: clock.now * 1e6,
     )
-    signer, payment = Signer(cast("Any", bus)), Payment("b", "owner")
+    signer, payment = PaymentSigner(cast("Any", bus)), Payment("b", "owner")
     for per, days in (("turn", 1), ("agent", 30)):
         terms = Terms("calls", 1, cast("Any", per))
         signed = signer.signed(payment, terms)

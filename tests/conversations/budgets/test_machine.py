@@ -9,14 +9,14 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from agentbus.conversations.budgets._machine import Share, allowed
+from agentbus.conversations.budgets._machine import BudgetShare, allowed
 from agentbus.conversations.budgets._model import Account, Hold
 
 LIMIT = 100
 
 
-def share(name: str) -> Share:
-    return Share(Hold(f"{name}/1", name, 1))
+def share(name: str) -> BudgetShare:
+    return BudgetShare(Hold(f"{name}/1", name, 1))
 
 
 def test_a_share_takes_what_waits_and_gives_back_what_was_not_used() -> None:
@@ -96,7 +96,7 @@ def test_a_keeper_stores_only_what_a_node_may_change() -> None:
 
 @dataclass
 class Process:
-    share: Share
+    share: BudgetShare
     calls: list[int] = field(default_factory=list[int])
     spent: int = 0
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
-from agentbus.conversations._chat_values import Heard, Offer, Provider, Said
+from agentbus.conversations._chat_values import AnswerPiece, Provider, Said, ToolDefinition
 from agentbus.conversations.models import Model
 from agentbus.conversations.models._declaration import OpenModel
 from agentbus.conversations.models._function_model import Function
@@ -14,10 +14,12 @@ from agentbus.conversations.models._scripted_server import ScriptedServer
 
 KEY = "sk-a-key-of-nobody-0123456789"
 HELLO = (Said("system", "Be brief."), Said("user", "Hello"))
-LOOKUP = Offer("lookup", "Finds pages.", {"type": "object", "properties": {"query": {"type": "string"}}})
+LOOKUP = ToolDefinition("lookup", "Finds pages.", {"type": "object", "properties": {"query": {"type": "string"}}})
 
 
-async def answer(model: Provider, said: Sequence[Said] = HELLO, offers: Sequence[Offer] = ()) -> list[Heard | None]:
+async def answer(
+    model: Provider, said: Sequence[Said] = HELLO, offers: Sequence[ToolDefinition] = ()
+) -> list[AnswerPiece | None]:
     """All pieces."""
     return [piece async for piece in model.chat(said, offers)]
 

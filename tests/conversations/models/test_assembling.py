@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from openai.types.chat import ChatCompletionChunk
 
-from agentbus.conversations._chat_values import Call, Heard, Usage
-from agentbus.conversations.models._stream_assembly import Assembly
+from agentbus.conversations._chat_values import AnswerPiece, Call, Usage
+from agentbus.conversations.models._stream_assembly import AnswerAssembler
 from agentbus.errors import AnswerBroken, AnswerCutOff, ModelFailed
 
 
@@ -17,9 +17,9 @@ def piece(index: int | None, call: str | None, name: str | None, arguments: str 
     return {"index": index, "id": call, "function": {"name": name, "arguments": arguments}}
 
 
-def assembled(*deltas: object, **more: object) -> list[Heard]:
+def assembled(*deltas: object, **more: object) -> list[AnswerPiece]:
     """What a stream of these pieces is put together to."""
-    assembly = Assembly()
+    assembly = AnswerAssembler()
     for delta in deltas:
         assembly.take(ChatCompletionChunk.model_construct(choices=[{"delta": delta}]))
     assembly.take(ChatCompletionChunk.model_construct(choices=[{"delta": {}, "finish_reason": "stop"}], **more))
@@ -64,7 +64,7 @@ def test_assembly_reports_what_is_in_no_known_form(delta: object) -> None:
 
 
 def test_assembly_joins_an_emoji_that_was_cut_in_two() -> None:
-    assembly = Assembly()
+    assembly = AnswerAssembler()
     texts = ["Hi \ud83d", "\ude00!", " gr\u00fc\u00df", "\ude00"]
     chunks = [ChatCompletionChunk.model_construct(choices=[{"delta": {"content": text}}]) for text in texts]
     assert [assembly.take(chunk) for chunk in chunks] == ["Hi ", "\U0001f600!", " gr\u00fc\u00df", "\ufffd"]
@@ -82,8 +82,8 @@ def test_assembly_takes_a_call_in_the_older_form() -> None:
     assert assembled(*deltas) == [Call("call_0", "f", '{"x": 1}')]
 
 
-def ended(finish: str) -> list[Heard]:
-    assembly = Assembly()
+def ended(finish: str) -> list[AnswerPiece]:
+    assembly = AnswerAssembler()
     assembly.take(ChatCompletionChunk.model_construct(choices=[{"delta": {}, "finish_reason": finish}]))
     return list(assembly.end())
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models._declaration import Characters
+from agentbus.conversations.models._declaration import SurrogateJoiner
 
 
 @pytest.mark.parametrize(
@@ -17,5 +17,5 @@ from agentbus.conversations.models._declaration import Characters
     ],
 )
 def test_halves_of_characters_are_joined(pieces, whole):
-    characters = Characters()
+    characters = SurrogateJoiner()
     assert "".join([*map(characters.take, pieces), characters.end()]) == whole

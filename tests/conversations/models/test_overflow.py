@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models._overflow import Overflow, overflow_of
+from agentbus.conversations.models._overflow import ContextOverflow, overflow_of
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ from agentbus.conversations.models._overflow import Overflow, overflow_of
     ],
 )
 def test_overflow_is_recognized_with_its_numbers(message, context, asked):
-    assert overflow_of(message) == Overflow(context, asked)
+    assert overflow_of(message) == ContextOverflow(context, asked)
 
 
 @pytest.mark.parametrize("message", ["Incorrect API key", "`max_tokens` must be at most 8192", "roles must alternate"])

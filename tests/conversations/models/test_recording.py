@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from agentbus.conversations._chat_values import Call, Heard, Offer, Said, Usage
+from agentbus.conversations._chat_values import AnswerPiece, Call, Said, ToolDefinition, Usage
 from agentbus.conversations.models import Model
 from agentbus.errors import AnswerBroken, ConfigurationError, NotRecorded
 from agentbus.testing._simulation import Simulation
@@ -30,10 +30,10 @@ async def slow(messages: list[Any], tools: list[Any]) -> AsyncIterator[object]:
 SLOW = ["2 messages", Call("call_0", "lookup", '{"query": "tea"}'), Usage(3, 4)]
 
 
-def timed(model: Model, seed: int = 0) -> list[tuple[float, Heard]]:
+def timed(model: Model, seed: int = 0) -> list[tuple[float, AnswerPiece]]:
     """The answer in a simulation, each piece with its virtual time."""
 
-    async def scenario(sim: Simulation) -> list[tuple[float, Heard]]:
+    async def scenario(sim: Simulation) -> list[tuple[float, AnswerPiece]]:
         return [(sim.now(), piece) async for piece in model.open().chat(HELLO, [LOOKUP])]
 
     return Simulation(seed).run(scenario)
@@ -73,10 +73,10 @@ async def test_replay_gives_repeated_answers_in_order(tmp_path: Path) -> None:
 
 
 async def test_replay_ignores_the_descriptions_of_tools_only_in_older_recordings(tmp_path: Path) -> None:
-    def pay(description: str, **arguments: object) -> list[Offer]:
-        return [Offer("pay", description, {"type": "object", "properties": arguments})]
+    def pay(description: str, **arguments: object) -> list[ToolDefinition]:
+        return [ToolDefinition("pay", description, {"type": "object", "properties": arguments})]
 
-    async def replayed(offers: list[Offer]) -> list[Heard]:
+    async def replayed(offers: list[ToolDefinition]) -> list[AnswerPiece]:
         return [piece async for piece in Model(replay=file).open().chat(HELLO, offers)]
 
     file = tmp_path / "said.jsonl"
