@@ -1,21 +1,23 @@
-"""agentbus: agents without a centre.
+"""agentbus: decentralized agents for asyncio.
 
-Agents are coroutines that talk protobuf over NATS, written with decorators. What there is:
+Agents are coroutines that exchange protobuf messages over NATS. You define them with decorators.
 
-* write agents: `Agent`, `on`, `rpc`, `every`, `on_start`, `on_stop`, `lifespan`, `Context`, `Backoff`, `Supervision`
-* declare messages: `Message`, `field`, `Time`; convert them: `to_dict`, `from_dict`
-* let them bid for jobs: `cooperative`, `competitive`, `hybrid`, `lowest_bid`, `second_price`
-* run them: `Node`, `run`, `StreamLimits`
-* what comes back: `Reply`, `Replies`, `Answer`, `Answers`, `Endpoint`, `Delivery`, `PeerView`
-* what can go wrong: `agentbus.errors`, one tree under `AgentBusError`
-* wrap handlers: `agentbus.middleware`; test without a broker: `agentbus.testing`; from the shell: ``agentbus --help``
+* Write agents: `Agent`, `on`, `rpc`, `every`, `on_start`, `on_stop`, `lifespan`, `Context`, `Backoff`, `Supervision`
+* Declare and convert messages: `Message`, `field`, `Time`, `to_dict`, `from_dict`
+* Bid for jobs: `cooperative`, `competitive`, `hybrid`, `lowest_bid`, `second_price`
+* Run agents: `Node`, `run`, `StreamLimits`
+* Read results: `Reply`, `Replies`, `Answer`, `Answers`, `Endpoint`, `Delivery`, `PeerView`
+* Handle errors: `agentbus.errors`, in which every class derives from `AgentBusError`
+* Wrap handlers: `agentbus.middleware`
+* Test without a broker: `agentbus.testing`
+* Use the command line: ``agentbus --help``
 
-A name is imported when it is first used, so that ``agentbus --help`` does not wait for asyncio, NATS and protobuf.
+Names are imported on first use, so that ``agentbus --help`` does not have to load asyncio, NATS and protobuf.
 """
 
 from __future__ import annotations
 
-TYPE_CHECKING = False  # without `typing`, which takes as long to import as all else that help needs
+TYPE_CHECKING = False  # importing `typing` would double the import time of `--help`
 if TYPE_CHECKING:
     from .agents._agent import Agent
     from .agents._behavior_specs import Backoff, Endpoint
@@ -94,13 +96,13 @@ __all__ = [
 
 __version__ = "0.2.0"
 
-if not TYPE_CHECKING:  # a checker that saw these would believe that every name exists
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every name
     import sys
 
-    if sys.version_info < (3, 11):  # noqa: UP036 - pip says it, too, but nobody does in a checkout
+    if sys.version_info < (3, 11):  # noqa: UP036 - pip checks this too, but not in a checkout
         raise ImportError(
-            f"agentbus needs Python 3.11 or newer, and this is Python {sys.version.split()[0]}: make an environment "
-            "with a newer one, by `python3.13 -m venv .venv` say"
+            f"agentbus needs Python 3.11 or newer, and this is Python {sys.version.split()[0]}. Create an environment "
+            "with a newer version, for example with `python3.13 -m venv .venv`."
         )
 
     from agentbus._lazy import lazy_exports

@@ -1,4 +1,4 @@
-"""``python -m agentbus``: the same as the ``agentbus`` command."""
+"""Runs the ``agentbus`` command for ``python -m agentbus``."""
 
 from __future__ import annotations
 

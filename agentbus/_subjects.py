@@ -1,8 +1,9 @@
-"""The subject grammar: build, parse and match. Pure.
+"""Builds, validates and matches NATS subjects.
 
-A subject is tokens joined by dots. A token is any text without blanks, control characters, ``.``, ``*`` and ``>``; in
-a pattern ``*`` stands for one token and a closing ``>`` for one or more. Realms, agents and nodes have names of
-``[A-Za-z0-9_-]+``. A message type is its full protobuf name with ``.`` written ``-``, which no protobuf name contains.
+A subject consists of tokens joined by dots. A token is any string without whitespace, control characters, ``.``, ``*``
+and ``>``. In a pattern, ``*`` matches one token, and a final ``>`` matches one or more. The names of realms, agents and
+nodes match ``[A-Za-z0-9_-]+``. A message type appears as its full protobuf name with each ``.`` replaced by ``-``,
+which protobuf names never contain.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from functools import lru_cache
 from .errors import SubjectError
 
 DEFAULT_REALM = "default"
-"""The realm where none is named."""
+"""The realm that is used if none is given."""
 ALL = ">"
-"""The pattern for all topics, and for messages without one."""
+"""The pattern that matches all topics, and also messages without a topic."""
 
 _NAME = re.compile(r"[A-Za-z0-9_-]+", re.ASCII)
 _TOKEN = re.compile(r"[^\s.*>\x00-\x1f\x7f\ud800-\udfff]+")
@@ -23,20 +24,20 @@ _TOKEN = re.compile(r"[^\s.*>\x00-\x1f\x7f\ud800-\udfff]+")
 _SENT = re.compile(r"[^ \t\r\n\x00.\ud800-\udfff]+")
 
 LONGEST = 1024
-"""The longest subject or topic, in bytes: well below a server's control line of 4,096."""
+"""The maximum length of a subject or topic in bytes. It is well below the server's line limit of 4,096 bytes."""
 
 
 def check_text(given: object, what: str) -> None:
-    """Raises `SubjectError` unless the value is a string."""
+    """Raise `SubjectError` unless the value is a string."""
     if not isinstance(given, str):
         is_number = isinstance(given, int | float) and not isinstance(given, bool)
-        instead = f"write {str(given)!r}" if is_number else "write one in quotes"
-        raise SubjectError(f"{what} {given!r} is not a text: {instead}")
+        instead = f"write {str(given)!r}" if is_number else "write a string in quotes"
+        raise SubjectError(f"{what} {given!r} is not a string. Instead, {instead}.")
 
 
 @lru_cache(maxsize=4096)
 def check_name(name: str, what: str = "name") -> str:
-    """The name itself. Raises `SubjectError` when it is not of ``[A-Za-z0-9_-]+``."""
+    """Return the name, or raise `SubjectError` if it does not match ``[A-Za-z0-9_-]+``."""
     check_text(name, what)
     if not _NAME.fullmatch(name):
         raise SubjectError(f"{what} {name!r} is not allowed: use letters, digits, '-' and '_' only")
@@ -44,15 +45,17 @@ def check_name(name: str, what: str = "name") -> str:
 
 
 def check_length(subject: str, what: str = "subject") -> str:
-    """The subject itself. Raises `SubjectError` when it is longer than `LONGEST`."""
+    """Return the subject, or raise `SubjectError` if it is longer than `LONGEST` bytes."""
     if len(subject.encode("utf-8", "replace")) > LONGEST:
-        raise SubjectError(f"{what} {subject[:40]!r}... is longer than {LONGEST} bytes: put it in the message")
+        raise SubjectError(
+            f"{what} {subject[:40]!r}... is longer than {LONGEST} bytes. Put long values in the message instead."
+        )
     return subject
 
 
-@lru_cache(maxsize=4096)  # ten thousand agents listen to a few patterns, and each is checked where it enters
+@lru_cache(maxsize=4096)  # thousands of agents subscribe to the same few patterns
 def check_subject(subject: str, *, pattern: bool = False, what: str = "subject") -> str:
-    """The subject itself. Raises `SubjectError` naming the offending token; wildcards only with `pattern`."""
+    """Return the subject, or raise a `SubjectError` that names the invalid token. Wildcards require `pattern`."""
     check_text(subject, what)
     check_length(subject, what)
     tokens = subject.split(".")
@@ -65,36 +68,42 @@ def check_subject(subject: str, *, pattern: bool = False, what: str = "subject")
         if token == "":
             raise SubjectError(f"{what} {subject!r} has an empty token: write tokens joined by single dots")
         if token in ("*", ALL):
-            why = "'>' may only come last" if pattern else "wildcards are for those who listen"
+            why = "'>' may only come last" if pattern else "wildcards are allowed only in subscriptions"
             raise SubjectError(f"{what} {subject!r}: {why}")
         if not token.isprintable() and any("\ud800" <= character <= "\udfff" for character in token):
-            raise SubjectError(f"{what} {subject!r} can't be written in UTF-8: it holds half a surrogate pair")
+            raise SubjectError(
+                f"{what} {subject!r} cannot be encoded in UTF-8, because it contains half a surrogate pair"
+            )
         raise SubjectError(
-            f"{what} {subject!r}: token {token!r} holds a blank or one of '.*>': replace it, with '-' say"
+            f"{what} {subject!r}: token {token!r} contains whitespace or one of '.*>'. Replace that character, for "
+            "example with '-'."
         )
     return subject
 
 
 @lru_cache(maxsize=4096)
 def check_sent(subject: str) -> str:
-    """The subject itself, if a server takes a message to it. That is more than our own grammar allows: answers and dead
-    letters go where foreign clients say, to ``a*b`` too. Raises `SubjectError`."""
+    """Return the subject if a server accepts messages for it, or raise `SubjectError`.
+
+    This check is looser than `check_subject`, because replies and dead letters go to subjects that plain NATS clients
+    choose, such as ``a*b``.
+    """
     if not all(_SENT.fullmatch(token) and token not in ("*", ALL) for token in subject.split(".")):
         check_subject(subject)
     return check_length(subject)
 
 
 def check_topic(topic: str, *, pattern: bool = False) -> str:
-    """The topic itself; the empty one is allowed. Raises `SubjectError`."""
+    """Return the topic, which may be empty, or raise `SubjectError`."""
     try:
         return topic and check_subject(topic, pattern=pattern, what="topic")
-    except TypeError:  # it has no hash: a list of topics, say
+    except TypeError:  # not hashable, such as a list of topics
         check_text(topic, "topic")
         raise
 
 
 def placed(topic: str, *, node: str, agent: str) -> str:
-    """The topic as one agent hears it: its tokens ``{node}`` and ``{agent}`` stand for these names."""
+    """Replace the tokens ``{node}`` and ``{agent}`` in a topic with the given names."""
     if "{" not in topic:
         return topic
     names = {"{node}": node, "{agent}": agent}
@@ -102,7 +111,7 @@ def placed(topic: str, *, node: str, agent: str) -> str:
 
 
 def matches(pattern: str, subject: str) -> bool:
-    """Whether `subject` is one that a subscriber to `pattern` hears."""
+    """Whether a subscription to `pattern` receives messages on `subject`."""
     wanted = pattern.split(".")
     tokens = subject.split(".")
     for index, want in enumerate(wanted):
@@ -114,7 +123,7 @@ def matches(pattern: str, subject: str) -> bool:
 
 
 def type_token(type_name: str) -> str:
-    """``agentbus.wire.v1.Frame`` as it stands in a subject: ``agentbus-wire-v1-Frame``."""
+    """Convert a type name to a subject token, such as ``agentbus.wire.v1.Frame`` to ``agentbus-wire-v1-Frame``."""
     return type_name.replace(".", "-")
 
 
@@ -124,13 +133,13 @@ def type_name(token: str) -> str:
 
 
 class Subjects:
-    """The subjects of one realm.
+    """Builds the subjects of one realm.
 
     Args:
-        realm: the network's name; nothing crosses it.
+        realm: The name of the realm, which is the namespace that no message leaves.
 
     Raises:
-        SubjectError: the realm is not a name.
+        SubjectError: The realm's name is invalid.
     """
 
     __slots__ = ("realm",)
@@ -139,68 +148,68 @@ class Subjects:
         self.realm = check_name(realm, "realm")
 
     def command(self, words: str) -> str:
-        """An ``agentbus`` command about this realm, for errors and logs to name."""
+        """Return an ``agentbus`` command line for this realm, to be shown in errors and logs."""
         return f"agentbus {words}" if self.realm == DEFAULT_REALM else f"agentbus {words} --realm {self.realm}"
 
     def event(self, type_name: str, topic: str = "") -> str:
-        """Where an event goes."""
+        """Return the subject of a live event."""
         return self._with_topic("ev", type_name, topic)
 
     def events(self, type_name: str, topic: str = ALL) -> tuple[str, ...]:
-        """The patterns that hear events of a topic pattern: for `ALL` also those without a topic."""
+        """Return the patterns that match live events of a topic pattern. `ALL` includes events without a topic."""
         return self._patterns("ev", type_name, topic)
 
     def durable(self, type_name: str, topic: str = "") -> str:
-        """Where a durable event goes."""
+        """Return the subject of a durable event."""
         return self._with_topic("log", type_name, topic)
 
     def durables(self, type_name: str, topic: str = ALL) -> tuple[str, ...]:
-        """The patterns that hear durable events of a topic pattern."""
+        """Return the patterns that match durable events of a topic pattern."""
         return self._patterns("log", type_name, topic)
 
     def dead(self, subject: str) -> str:
-        """Where a durable event of `subject` goes when every attempt at it has failed."""
+        """Return the dead letter subject for a durable event on `subject`."""
         prefix = f"{self.realm}.log."
         return f"{self.realm}.dead.{subject.removeprefix(prefix)}"
 
     def agent(self, name: str, type_name: str) -> str:
-        """One agent, by name."""
+        """Return the subject of a message to one named agent."""
         return check_length(f"{self.realm}.to.{check_name(name, 'agent')}.{type_token(type_name)}")
 
     def to_agent(self, name: str) -> str:
-        """The pattern of all that is sent to one agent."""
+        """Return the pattern that matches all messages to one agent."""
         return f"{self.realm}.to.{check_name(name, 'agent')}.*"
 
     def any(self, type_name: str) -> str:
-        """Any one agent that answers this type."""
+        """Return the subject of a request to any one agent that handles this type."""
         return f"{self.realm}.any.{type_token(type_name)}"
 
     def all(self, type_name: str) -> str:
-        """All agents that answer this type."""
+        """Return the subject of a request to all agents that handle this type."""
         return f"{self.realm}.all.{type_token(type_name)}"
 
     def call(self, type_name: str) -> str:
-        """All agents that bid for jobs of this type."""
+        """Return the subject of calls for proposals for jobs of this type."""
         return f"{self.realm}.call.{type_token(type_name)}"
 
     def closed(self, type_name: str) -> str:
-        """The same agents: the outcomes of jobs that they have bid for."""
+        """Return the subject on which bidders receive the outcomes of jobs of this type."""
         return f"{self.realm}.closed.{type_token(type_name)}"
 
     def why(self) -> str:
-        """All nodes: requests for decisions of their agents about a job."""
+        """Return the subject on which all nodes answer queries about their agents' decisions on a job."""
         return f"{self.realm}.why"
 
     def inbox(self, node: str) -> str:
-        """The pattern of a node's replies."""
+        """Return the pattern that matches the replies to a node."""
         return f"{self.realm}.in.{node}.*"
 
     def is_inbox(self, subject: str) -> bool:
-        """Whether it is in some node's inbox."""
+        """Whether the subject belongs to the inbox of any node."""
         return subject.startswith(f"{self.realm}.in.")
 
     def topic(self, subject: str) -> str:
-        """The topic in an event's subject, live or durable; empty when there is none."""
+        """Return the topic of an event's subject, or an empty string if it has none."""
         parts = subject.split(".", 3)
         return parts[3] if len(parts) == 4 and parts[1] in ("ev", "log", "dead") else ""
 

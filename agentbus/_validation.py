@@ -1,6 +1,7 @@
-"""Converts arguments: a string for an enum, one name for a list of names, numpy's numbers for numbers. Pure.
+"""Validates and converts arguments, such as a string for an enum, one name for a list of names, or a numpy number.
 
-Values with one possible meaning are accepted. Others raise an error in the call, which says what to write instead.
+A value is accepted if it has only one possible meaning. Otherwise the call raises an error that says what to write
+instead.
 """
 
 from __future__ import annotations
@@ -16,15 +17,15 @@ from .errors import ConfigurationError, DefinitionError
 E = TypeVar("E", bound=Enum)
 
 _TIMES_S = (1.4e9, 2.6e9)
-"""Seconds since 1970, from 2014 to 2052: most likely a time in place of a duration."""
+"""Unix times from 2014 to 2052. A duration in this range is most likely a timestamp that was passed by mistake."""
 _EXACT = 2**53
-"""Up to here each whole number is a float."""
+"""A float can represent every integer up to this value."""
 _LONGEST = 80
-"""Characters of a wrong argument that an error shows."""
+"""The maximum number of characters of an invalid argument that an error shows."""
 
 
 def chosen(kind: type[E], given: object, name: str) -> E:
-    """The member that is meant: itself, its value, or its name in any letter case. Raises `ConfigurationError`."""
+    """Return the enum member given as itself, its value, or its name in any case. Raises `ConfigurationError`."""
     for member in kind:
         if given is member or (type(given) is type(member.value) and given == member.value):
             return member
@@ -35,33 +36,35 @@ def chosen(kind: type[E], given: object, name: str) -> E:
 
 
 def names(given: Iterable[str]) -> tuple[str, ...]:
-    """The names; a text is one of them, and not its letters."""
+    """Return the names as a tuple. A string counts as one name, not as a sequence of letters."""
     return (given,) if isinstance(given, str) else tuple(given)
 
 
 def is_time(seconds: float) -> bool:
-    """Whether a duration is a time by mistake: seconds or milliseconds since 1970."""
+    """Whether a duration looks like a Unix time in seconds or milliseconds."""
     first, last = _TIMES_S
     return first < seconds < last or first < seconds / 1000 < last
 
 
 def check_duration(name: str, seconds: float) -> None:
-    """Raises `ConfigurationError` for a time in place of a duration."""
+    """Raise `ConfigurationError` if a duration looks like a timestamp."""
     if is_time(seconds):
-        raise ConfigurationError(f"{name}={seconds!r} is a time: give the number of seconds from now")
+        raise ConfigurationError(
+            f"{name}={seconds!r} is a timestamp, not a duration. Give the number of seconds from now."
+        )
 
 
 def shown(given: object) -> str:
-    """A wrong argument, as an error shows it: in one line, and not too long."""
+    """Format an invalid argument for an error message, on one line of limited length."""
     try:
         told = " ".join(repr(given).split())
-    except Exception:  # Python writes no int of 4,301 digits
+    except Exception:  # for example, Python refuses to format an int of more than 4,300 digits
         return f"(a value of type {type(given).__name__})"
     return told if len(told) <= _LONGEST else f"{told[:_LONGEST]}..."
 
 
 def plain(given: object) -> object:
-    """numpy's numbers as Python's numbers, and arrays as lists; everything else as it is."""
+    """Convert numpy numbers to Python numbers and arrays to lists. Other values are returned unchanged."""
     if isinstance(given, type | memoryview):
         return cast("object", given)
     tolist = getattr(given, "tolist", None)
@@ -69,7 +72,7 @@ def plain(given: object) -> object:
 
 
 def listed(given: object) -> list[object] | None:
-    """The elements of a list, an array or whatever else has some. None: it has none to give."""
+    """Return the elements of a list, array or other iterable, or None if the value is not iterable."""
     try:
         return list(cast("Iterable[object]", plain(given)))
     except TypeError:
@@ -77,8 +80,10 @@ def listed(given: object) -> list[object] | None:
 
 
 def whole(given: object) -> int | None:
-    """The whole number that is meant: an int, numpy's too, or a float or `Decimal` without a fraction. None: there is
-    none. A truth value is no number, and a float above 2^53 may have been rounded."""
+    """Convert an int, a numpy integer, or a float or `Decimal` without a fraction to an int.
+
+    Returns None for other values. These include booleans, and floats above 2^53, which may have been rounded.
+    """
     if type(given) is int:
         return given
     given = plain(given)
@@ -87,7 +92,7 @@ def whole(given: object) -> int | None:
     if isinstance(given, float):
         return int(given) if given.is_integer() and abs(given) <= _EXACT else None
     if isinstance(given, Decimal):
-        fits = given.is_finite() and abs(given) < 10**300  # to write out the digits of 1e300000 would take seconds
+        fits = given.is_finite() and abs(given) < 10**300  # converting 1e300000 to an int would take seconds
         return int(given) if fits and given == int(given) else None
     try:
         return index(given)  # type: ignore[arg-type]
@@ -96,8 +101,10 @@ def whole(given: object) -> int | None:
 
 
 def real(given: object) -> float | None:
-    """The number that is meant, NaN and infinity too: an int or a float, numpy's too, or a `Decimal`. None: it is
-    none."""
+    """Convert an int, a float, a numpy number or a `Decimal` to a Python number.
+
+    NaN and infinity are accepted. Returns None for other values.
+    """
     if type(given) is float or type(given) is int:
         return given
     given = plain(given)
@@ -107,7 +114,7 @@ def real(given: object) -> float | None:
 
 
 def number(name: str, given: object) -> float:
-    """The number that is meant. Raises `ConfigurationError` for anything else."""
+    """Convert an argument to a number, or raise `ConfigurationError`."""
     found = real(given)
     if found is None:
         raise ConfigurationError(f"{name}={shown(given)}: {_instead(given, 'a number')}")
@@ -115,7 +122,7 @@ def number(name: str, given: object) -> float:
 
 
 def count(name: str, given: object) -> int:
-    """The whole number that is meant. Raises `ConfigurationError` for anything else."""
+    """Convert an argument to an int, or raise `ConfigurationError`."""
     found = whole(given)
     if found is None:
         raise ConfigurationError(f"{name}={shown(given)}: {_instead(given, 'a whole number')}")
@@ -123,14 +130,14 @@ def count(name: str, given: object) -> int:
 
 
 def text(name: str, given: object) -> str:
-    """The text. Raises `ConfigurationError` for anything else."""
+    """Return an argument that is a string, or raise `ConfigurationError`."""
     if not isinstance(given, str):
-        raise ConfigurationError(f"{name}={shown(given)} is of type {type(given).__name__}: give a text")
+        raise ConfigurationError(f"{name}={shown(given)} is of type {type(given).__name__}. Pass a string.")
     return given
 
 
 def check_bytes(name: str, given: object) -> None:
-    """Raises `DefinitionError`, a `ConfigurationError` and a `TypeError`, unless the value has bytes."""
+    """Raise `DefinitionError`, which is a `ConfigurationError` and a `TypeError`, unless the value is bytes-like."""
     if not isinstance(given, bytes | bytearray | memoryview):
         remedy = (
             "array.tobytes()" if hasattr(given, "tobytes") else "text.encode()" if isinstance(given, str) else "bytes"
@@ -139,17 +146,21 @@ def check_bytes(name: str, given: object) -> None:
 
 
 def check_key(name: str, given: object) -> None:
-    """Raises `ConfigurationError` for values that can't be keys, such as lists and arrays."""
+    """Raise `ConfigurationError` for unhashable values, such as lists and arrays."""
     if type(given) is not str:
         try:
             hash(given)
         except TypeError:
-            raise ConfigurationError(f"{name}={shown(given)} is of type {type(given).__name__}: give a text") from None
+            raise ConfigurationError(
+                f"{name}={shown(given)} is of type {type(given).__name__}. Pass a string."
+            ) from None
 
 
 def settle_whole(values: object, *fields: str) -> None:
-    """Converts whole numbers of other types to ints, in these fields of a frozen dataclass. Other values stay, and are
-    refused later."""
+    """Convert whole numbers of other types to ints in the given fields of a frozen dataclass.
+
+    Other values are left for later checks to reject.
+    """
     for name in fields:
         before = getattr(values, name)
         if type(before) is not int and (after := whole(before)) is not None:
@@ -157,18 +168,19 @@ def settle_whole(values: object, *fields: str) -> None:
 
 
 def settle_numbers(values: object) -> None:
-    """In the fields of a frozen dataclass that are of type ``int`` or ``float``, puts Python's numbers in place of
-    numpy's, and ints in place of whole floats where an ``int`` belongs. To be called first in ``__post_init__``.
+    """Normalize the ``int`` and ``float`` fields of a frozen dataclass. Call this first in ``__post_init__``.
+
+    Numpy numbers become Python numbers, and whole floats in ``int`` fields become ints.
 
     Raises:
-        ConfigurationError: there is no number in such a field. The text names it.
+        ConfigurationError: A field does not contain a number. The message names the field.
     """
     fields = cast("dict[str, Any]", type(values).__dataclass_fields__)  # type: ignore[attr-defined]
     for name, field in fields.items():
         if field.type not in ("int", "float", int, float):
             continue
         before = getattr(values, name)
-        if isinstance(before, int):  # the default of a limit is an int of a class of its own
+        if isinstance(before, int):  # keep subclasses of int, which mark the defaults of stream limits
             continue
         after = number(f"{type(values).__name__}: {name}", before)
         if field.type in ("int", int) and (exact := whole(after)) is not None:
@@ -178,10 +190,10 @@ def settle_numbers(values: object) -> None:
 
 
 def _instead(given: object, wanted: str) -> str:
-    """The remedy."""
+    """Return the remedy for a value that is not a number."""
     if isinstance(plain(given), list | tuple):
-        return f"use {wanted}; of an array one element: array[0].item()"
-    for method in ("timestamp", "total_seconds"):  # of a datetime, and of a timedelta
+        return f"use {wanted}. To get one element of an array, write array[0].item()"
+    for method in ("timestamp", "total_seconds"):  # datetime and timedelta
         if hasattr(given, method):
-            return f"use {wanted}, its .{method}()"
+            return f"use {wanted}, such as the result of its .{method}()"
     return f"use {wanted}"

@@ -1,10 +1,10 @@
-"""Calls that wait for a person: the question, and the Protocol of the desk that asks it.
+"""Human approval of calls: the `Question`, and the protocols of an approval desk, which asks people to decide.
 
-A node holds such a call back (`runtime._approval_worker`) and asks a desk, `agentbus.security.approvals`. The desk
-decides who may approve, and verifies it. Tools of language models wait for a desk, too
-(`conversations.tools._approvals`). Pure.
+A node holds back a call that needs approval, and asks the desk (see `agentbus.security.approvals`). The desk decides
+who may approve the call, and verifies the answer. Tool calls of language models use the same desk.
 
-An approval is a name such as ``"payments"``. `two_of` makes one of several, as text: ``"two_of.treasurer.auditor"``.
+An approval is identified by a name such as ``"payments"``. `two_of` combines several names into one string, such as
+``"two_of.treasurer.auditor"``.
 """
 
 from __future__ import annotations
@@ -22,27 +22,31 @@ TWO_OF = "two_of"
 
 
 def two_of(*names: str) -> str:
-    """An approval to which two different people must agree, each by another of these approvals:
-    ``@rpc(..., approval=two_of("treasurer", "auditor", "chair"))``. A no by any of them refuses the call.
+    """Require two different people to approve a call, each under a different one of the named approvals.
+
+    Use it as in ``@rpc(..., approval=two_of("treasurer", "auditor", "chair"))``. A rejection by any of them refuses the
+    call.
 
     Raises:
-        DefinitionError: fewer than two names, or one of them twice.
+        DefinitionError: There are fewer than two names, or a name is repeated.
     """
     valid = all(isinstance(name, str) and "." not in name for name in names)  # pyright: ignore[reportUnnecessaryIsInstance]
     if not valid or len(set(names)) < max(2, len(names)):
         given = ", ".join(map(repr, names))
-        raise DefinitionError(f"two_of({given}): write two or more different names, two_of('treasurer', 'auditor') say")
+        raise DefinitionError(
+            f"two_of({given}): write two or more different names, as in two_of('treasurer', 'auditor')"
+        )
     return ".".join((TWO_OF, *names))
 
 
 def names_of(approval: str) -> tuple[str, ...]:
-    """The names in what `two_of` has made; else the approval itself."""
+    """Return the names that `two_of` combined, or the single name of any other approval."""
     first, *names = approval.split(".")
     return tuple(names) if first == TWO_OF and names else (approval,)
 
 
 def asks_for(when: Callable[[Any], object] | None, call: object, log: late.FilteringBoundLogger) -> bool:
-    """Whether a person has to agree to a call: always without `when`, and if that fails."""
+    """Whether a call needs approval. It always does if there is no `when` predicate, or if the predicate raises."""
     if when is None:
         return True
     try:
@@ -54,19 +58,19 @@ def asks_for(when: Callable[[Any], object] | None, call: object, log: late.Filte
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Question:
-    """A call that waits for a person.
+    """A call that is waiting for human approval.
 
     Attributes:
-        approval: the name of the approval, as in ``@rpc(..., approval="payments")``.
-        agent, behavior: the agent and the method, or tool, that are called.
-        sender: the requester; empty for a foreign client.
-        message_id: ``sender:epoch:sequence``; empty for a foreign client's.
-        type: the request's full protobuf name.
-        payload: the request, serialized.
-        wait_s: seconds until the requester stops waiting; None if it is not known.
-        origin: for whom the work is done: the sender of the first message of the chain that led here; empty if it is
-            not known. A claim of the sender.
-        causes: the ids of the messages of that chain, the first one first, as far as they are known.
+        approval: The name of the approval, as in ``@rpc(..., approval="payments")``.
+        agent, behavior: The agent, and the method or tool that is called.
+        sender: The caller. It is empty for a plain NATS client.
+        message_id: The id in the form ``sender:epoch:sequence``. It is empty for a plain NATS client.
+        type: The full protobuf name of the request.
+        payload: The serialized request.
+        wait_s: Seconds until the caller stops waiting, or None if that is unknown.
+        origin: The sender of the first message in the chain that caused the call, or empty if that is unknown. The
+            caller claims this value, and it is not verified.
+        causes: The known ids of the messages in that chain, oldest first.
     """
 
     approval: str
@@ -82,38 +86,37 @@ class Question:
 
 
 Settle = Callable[[AgentBusError | None], None]
-"""Takes the outcome of a question: None for yes, or the error for the requester."""
+"""Receives the outcome of a question: None if the call is approved, or the error to send to the caller."""
 
 
 @runtime_checkable
 class ApprovalDesk(Protocol):
-    """An agent that asks people. A node that hosts one asks it about each call that needs an approval."""
+    """An agent that asks people for approval. Its node consults it for each call that needs an approval."""
 
     def ask_approval(self, question: Question, settle: Settle) -> Callable[[], None]:
-        """Asks, and calls `settle` once, now or later, from the event loop. Must not block.
+        """Ask for approval, and call `settle` once from the event loop, now or later. This method must not block.
 
         Returns:
-            A function that withdraws the question. Then `settle` is not called any more.
+            A function that withdraws the question, after which `settle` is not called.
         """
         ...
 
 
 @runtime_checkable
 class KeepingDesk(Protocol):
-    """A desk that keeps questions and answers over restarts."""
+    """An approval desk whose questions and answers survive restarts."""
 
     async def keep_asking(self, question: Question, call: str, asked: Callable[[], object]) -> None:
-        """Returns when the call is approved. The answer that a person has given to the same call in the meantime
-        counts, once.
+        """Wait until the call is approved. An answer that was given to the same call earlier counts once.
 
         Args:
-            question: the call.
-            call: identifies it when it is asked about again.
-            asked: called when people can see the question; never if an earlier answer counts.
+            question: The call that needs approval.
+            call: An id that identifies the call when it is submitted again.
+            asked: Called when people can see the question. It is not called if an earlier answer applies.
 
         Raises:
-            Refused: a person has said no.
-            DeadlineExceeded: nobody has answered in time.
-            Busy: the desk is closed, or too many calls wait.
+            Refused: A person rejected the call.
+            DeadlineExceeded: Nobody answered in time.
+            Busy: The desk is closed, or too many calls are waiting.
         """
         ...

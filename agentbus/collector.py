@@ -1,12 +1,12 @@
-"""Short pauses for programs of many objects: Python's garbage collector looks at fewer of them at a time.
+"""Shortens the pauses of Python's garbage collector in programs with many objects.
 
-A full collection looks at each object that could be part of a cycle, while all else waits: 0.15 s for 10,000 agents.
-Here, the objects that are left after a long one are set aside (`gc.freeze`), and the next one looks at newer objects
-only.
+A full collection stops the program while it scans every object that could be part of a cycle. That takes 0.15 s for
+10,000 agents. After a slow collection, this module freezes the surviving objects (`gc.freeze`), so that the next
+collection scans only newer objects.
 
-What is set aside is freed as usual when nothing refers to it, but garbage in cycles stays. So all objects are looked at
-again when the program has twice as many as the last time. Memory is bounded: such garbage takes at most as much as was
-in use then.
+Reference counting still frees frozen objects, but frozen cycles are never collected. All objects are therefore scanned
+again whenever the number of allocations has doubled. The uncollected garbage is thus no larger than the memory that was
+in use at the last complete scan.
 """
 
 from __future__ import annotations
@@ -21,24 +21,25 @@ from contextlib import contextmanager, suppress
 __all__ = ["short_pauses"]
 
 LONG_S = 0.005
-"""Seconds of processor time after which the objects that a full collection has left are set aside."""
+"""Seconds of CPU time. The survivors of a full collection that takes at least this long are frozen."""
 GENERATIONS = 1
-"""Collections of the middle generation before a full one: some 15,000 new objects come together until then."""
+"""Collections of the middle generation before a full collection. About 15,000 new objects accumulate in that time."""
 GROWTH = 2
-"""How many times as much memory is in use when all objects are looked at again."""
+"""The factor by which memory use must grow before all objects are scanned again."""
 
 
 @contextmanager
 def short_pauses(clock: Callable[[], float] = time.thread_time) -> Generator[None]:
-    """Keeps the collector's pauses short, for the whole process, as long as the block runs. `agentbus.run` and
-    ``agentbus run`` do so by themselves. A program that starts a `Node` enters the block when its agents have started.
-    That takes one full collection.
+    """Keep garbage collection pauses short in the whole process while the block runs.
 
-    Changes nothing where the program has switched the collector off. On leaving, the collector is as before, but looks
-    at all objects again, also at those that the program itself had frozen.
+    `agentbus.run` and ``agentbus run`` do this automatically. A program that starts a `Node` itself should enter the
+    block after its agents have started. Entering runs one full collection.
+
+    The block has no effect if the garbage collector is disabled. On exit, the thresholds are restored and all objects
+    are unfrozen, including any that the program froze itself.
 
     Args:
-        clock: processor time of the present thread, seconds.
+        clock: Returns the CPU time of the current thread in seconds.
     """
     if not gc.isenabled() or not hasattr(gc, "freeze"):
         yield
@@ -56,15 +57,15 @@ def short_pauses(clock: Callable[[], float] = time.thread_time) -> Generator[Non
 
 
 class _Collections:
-    """Is told of each collection: see `gc.callbacks`."""
+    """A `gc.callbacks` hook that freezes the survivors of slow collections."""
 
     __slots__ = ("_began_s", "_clock", "_due", "_in_use")
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._began_s = 0.0
-        self._due = True  # whether the next full collection looks at all objects
-        self._in_use = 0  # blocks of memory, after the last one that did
+        self._due = True  # whether the next full collection scans all objects
+        self._in_use = 0  # allocated blocks after the last complete scan
 
     def __call__(self, phase: str, info: Mapping[str, int]) -> None:
         if info["generation"] < 2:
@@ -79,8 +80,8 @@ class _Collections:
             self._in_use = sys.getallocatedblocks()
         if long:
             gc.freeze()
-            # The next full collection would wait until a quarter more objects are there than this one has left. One
-            # that finds nothing sets that number back. It can't begin before this one has returned.
+            # Python delays the next full collection until new objects reach a quarter of the survivors. An empty
+            # collection resets that count, but it cannot start until this collection has returned.
             with suppress(RuntimeError):  # no event loop runs in this thread
                 asyncio.get_running_loop().call_soon(gc.collect)
         self._due = long and sys.getallocatedblocks() >= GROWTH * self._in_use

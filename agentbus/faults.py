@@ -1,8 +1,9 @@
-"""Faults that capabilities report to one another: the events `PeerEvent` and `Fault`.
+"""The events `PeerEvent` and `Fault`, with which capabilities report faults to one another.
 
-A capability publishes them to the topic of its own node (``ctx.publish(fault, topic=ctx.node)``). The agents of that
-node hear them by ``@on(Fault, topic="{node}")``: each node believes only its own findings, and no capability
-has to know another. This module has the kinds of faults that agentbus reports; an application may add its own.
+A capability publishes them on the topic of its own node, with ``ctx.publish(fault, topic=ctx.node)``. The agents of
+that node subscribe with ``@on(Fault, topic="{node}")``. Each node therefore trusts only its own findings, and
+capabilities do not depend on one another. This module lists the kinds of faults that agentbus reports. An application
+may add its own kinds.
 """
 
 from __future__ import annotations
@@ -39,20 +40,20 @@ __all__ = [
 ]
 
 FAILED = "failed"
-"""A node that does not answer: membership's verdict."""
+"""A node that membership has declared failed, because it does not respond."""
 LYING = "lying"
-"""An agent whose answers differ from those of other agents for the same work."""
+"""An agent whose replies differ from the replies of other agents for the same work."""
 SLOW = "slow"
-"""An agent that takes much longer than the others of its fleet."""
+"""An agent that is much slower than the other agents of its fleet."""
 ERRING = "erring"
-"""An agent whose handlers fail much more often than others'."""
+"""An agent whose handlers fail much more often than the handlers of other agents."""
 OVERLOADED = "overloaded"
-"""An agent whose mailboxes fill."""
+"""An agent whose mailboxes are filling up."""
 LEFT_OUT = "left-out"
-"""A learner whose updates a federation can't use, or refuses, round after round."""
+"""A learner whose updates a federation rejects or cannot use, round after round."""
 SILENT = "silent"
-"""An agent that says nothing though its node is alive."""
+"""An agent that sends nothing although its node is alive."""
 FALSE_ACCUSER = "false-accuser"
 """An agent whose accusations no other agent could reproduce."""
 MISBEHAVING = "misbehaving"
-"""A node whose messages are ignored: it floods, signs invalid messages, or breaks its promises."""
+"""A node whose messages are ignored, because it floods, signs invalid messages, or fails jobs that it accepted."""

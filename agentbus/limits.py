@@ -1,11 +1,13 @@
-"""Limits for each sender: token buckets, and the interface for watching senders. Pure.
+"""Per-sender rate limits with token buckets, and the interface for monitoring senders.
 
-Each sender has a bucket at each behavior. It holds `Rate.burst` messages at most and gains `Rate.per_s` a second.
-Messages for an empty bucket are refused before they wait. A check costs a lookup and a few floats for each frame, and
-nothing without a rate. Reference: the token bucket of RFC 2697, section 3, with one colour.
+Each behavior has one bucket for each sender. The bucket holds at most `Rate.burst` tokens, and gains `Rate.per_s`
+tokens per second. A message that finds the bucket empty is refused before it is queued. The check costs one lookup and
+a few float operations per frame, and nothing if no rate is set.
 
-Invariants: in any t seconds, at most `burst + per_s * t` messages of one sender pass, as long as it is among the last
-`Limits.senders` senders; no sender can take from the bucket of another.
+In any t seconds, at most `burst + per_s * t` messages of one sender pass, as long as that sender is among the
+`Limits.senders` most recent senders. No sender can use another sender's tokens.
+
+Reference: the token bucket of RFC 2697, section 3, with one colour.
 """
 
 from __future__ import annotations
@@ -21,16 +23,17 @@ from .errors import ConfigurationError
 __all__ = ["Limits", "Rate", "Watcher"]
 
 Principal = Hashable
-"""Who sends: the public key that signed, as bytes; where frames are not signed, the name that they claim, as text."""
+"""Identifies a sender: its public key as bytes or, if frames are unsigned, its claimed name as a string."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rate:
-    """What one sender may send to one behavior.
+    """The rate limit of one sender at one behavior.
 
     Attributes:
-        per_s: messages a second in the long run.
-        burst: messages at once. Without fair mailboxes, others may have to wait for so many of one sender's messages.
+        per_s: The sustained rate in messages per second.
+        burst: The number of messages that may arrive at once. Without fair mailboxes, other senders may have to wait
+            behind this many messages of one sender.
     """
 
     per_s: float
@@ -45,15 +48,14 @@ class Rate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """What one sender may have of each live behavior of a node. Durable events are fetched, not sent, and need no
-    limits.
+    """The per-sender limits of a node's live behaviors. Durable events need no limits, because the node pulls them.
 
     Attributes:
-        per_sender: the rate of each sender where the behavior has none of its own (``@rpc(..., rate=...)``); None for
-            no limit.
-        fair: whether senders take turns in a mailbox. Then a sender waits for its own messages only, and loses its own
-            when the mailbox is full.
-        senders: the number of senders that a behavior remembers, those heard last.
+        per_sender: The rate limit for behaviors that do not set their own with ``@rpc(..., rate=...)``, or None for no
+            limit.
+        fair: Whether mailboxes serve senders round-robin. A sender then waits only behind its own messages, and a full
+            mailbox drops that sender's messages.
+        senders: The number of most recent senders that each behavior tracks.
     """
 
     per_sender: Rate | None = None
@@ -67,40 +69,46 @@ class Limits:
 
 @runtime_checkable
 class Watcher(Protocol):
-    """Is notified of the behavior of senders, and decides whose messages are ignored. If an agent has these methods,
-    its node uses it. They are often called from the event loop, so they must be quick, and must not raise."""
+    """Monitors the conduct of senders, and decides whose messages are ignored.
+
+    A node uses any of its agents that has these methods. The methods are called often on the event loop, so they must
+    be quick and must not raise.
+    """
 
     def ignores(self, sender: Principal) -> bool:
         """Whether messages of this sender are dropped unread."""
         ...
 
     def saw(self, sender: Principal, deed: str, count: float = 1.0) -> None:
-        """A sender has done something `count` times: one of the constants below, or another word. A sender given as
-        text is the name of an agent, which is a claim without signed frames."""
+        """Record that a sender did something `count` times.
+
+        `deed` is ``"flood"``, ``"invalid"``, ``"forged"``, ``"kept"``, ``"broken"`` or a word of your own. A sender
+        that is given as a string is an agent name, which is unverified unless frames are signed.
+        """
         ...
 
 
 FLOOD = "flood"
-"""More messages than a behavior lets a sender have; counted in seconds' worth: messages too many / `Rate.per_s`."""
+"""The sender exceeded its rate limit. The count is in seconds: the excess messages divided by `Rate.per_s`."""
 INVALID = "invalid"
-"""Signed by the sender, and yet not to be accepted: in another's name, or no frame inside."""
+"""The sender signed an unacceptable message, which uses another sender's name or contains no frame."""
 FORGED = "forged"
-"""A message in the sender's name that it has not signed: it was forged by an unknown sender."""
+"""An unknown party sent a message in the sender's name, without the sender's signature."""
 KEPT = "kept"
-"""A promise kept: an award taken, and done."""
+"""The sender completed a job that it had won."""
 BROKEN = "broken"
-"""A broken promise: a job that was taken and not done, or a wrong answer."""
+"""The sender did not complete a job that it had accepted, or gave a wrong answer."""
 
 
 TELL_S = 0.1
-"""Seconds between two times that a sender's refusals are told: they are counted at once."""
+"""The minimum interval between two reports of a sender's refused messages, in seconds."""
 
 
 class Bucket:
-    """One sender's messages at one behavior, and the refusals that it is still told of.
+    """The token bucket of one sender at one behavior.
 
-    Refusals are answered at the same rate as messages are taken: answering a flood in full would cost as much as
-    handling it.
+    Error replies to refused messages are limited to the same rate as accepted messages, because replying to a whole
+    flood would cost as much as handling it.
     """
 
     __slots__ = ("_answers", "_at", "_tokens", "_told_at", "_untold", "rate")
@@ -113,7 +121,7 @@ class Bucket:
         self._told_at = -inf
 
     def take(self, count: int, now: float) -> int:
-        """How many of `count` messages pass."""
+        """Take tokens for up to `count` messages, and return how many messages pass."""
         rate = self.rate
         gained = (now - self._at) * rate.per_s
         self._at = now
@@ -124,14 +132,13 @@ class Bucket:
         return passed
 
     def answers(self, count: int) -> int:
-        """How many of `count` refusals are answered."""
+        """Return how many of `count` refused messages get an error reply."""
         answered = min(count, int(self._answers + 1e-9))
         self._answers -= answered
         return answered
 
     def tell(self, count: int) -> int:
-        """The number of refusals to report now, these `count` included: all since the last report, or 0 if that was
-        less than `TELL_S` ago."""
+        """Add `count` refusals, and return the total since the last report, or 0 if that was less than `TELL_S` ago."""
         self._untold += count
         if self._at - self._told_at < TELL_S:
             return 0
@@ -139,16 +146,16 @@ class Bucket:
         return told
 
     def retry_s(self) -> float:
-        """Seconds until a message passes, as of the last `take`."""
+        """Return the seconds until the next message would pass, as of the last `take`."""
         return max(0.0, (1.0 - self._tokens) / self.rate.per_s)
 
 
 class Buckets:
-    """The buckets of one behavior.
+    """The token buckets of one behavior, by sender.
 
     Args:
-        rate: each sender's.
-        senders: how many are remembered.
+        rate: The rate limit of each sender.
+        senders: The maximum number of buckets. The least recently used bucket is evicted.
     """
 
     __slots__ = ("_buckets", "_rate", "_senders")
@@ -162,7 +169,7 @@ class Buckets:
         return len(self._buckets)
 
     def of(self, sender: Principal, now: float) -> Bucket:
-        """The sender's bucket; a full one for a new or forgotten sender."""
+        """Return the sender's bucket. A new or evicted sender gets a full bucket."""
         bucket = self._buckets.get(sender)
         if bucket is not None:
             self._buckets.move_to_end(sender)

@@ -1,4 +1,4 @@
-"""Who else is there, and how far it is to be trusted: the Protocols by which core and capabilities ask one another."""
+"""Protocols through which the core and the capabilities find live agents and their level of trust."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ class PeerId:
     """An agent in one lifetime of its node.
 
     Attributes:
-        name: the agent's name.
-        epoch: the start time of its node; it grows with each start.
+        name: The name of the agent.
+        epoch: The start time of the agent's node, which increases with each start.
     """
 
     name: str
@@ -31,10 +31,10 @@ class Peer:
     """An agent that is believed to be alive.
 
     Attributes:
-        id: name and epoch.
-        node: the name of its node.
-        answers: the full names of the request types that it answers.
-        tags: further statements of the agent about itself.
+        id: The name and epoch of the agent.
+        node: The name of the agent's node.
+        answers: The full names of the request types that the agent handles.
+        tags: Metadata that the agent publishes about itself.
     """
 
     id: PeerId
@@ -44,36 +44,36 @@ class Peer:
 
 
 class PeerView(Protocol):
-    """The living agents, as far as this node knows. The view may lag behind, and those of two nodes may differ."""
+    """The live agents that this node knows of. The view may be out of date, and two nodes may have different views."""
 
     def alive(self) -> Sequence[Peer]:
-        """The living agents, this node's own included, ordered by name and epoch."""
+        """Return the live agents, including the agents of this node, ordered by name and epoch."""
         ...
 
     def get(self, name: str) -> Peer | None:
-        """The living agent of that name with the highest epoch."""
+        """Return the live agent with this name and the highest epoch, or None."""
         ...
 
 
 @runtime_checkable
 class PeerProvider(Protocol):
-    """An agent that knows the living agents of other nodes. A node that hosts one uses its view."""
+    """An agent that tracks the live agents of other nodes. The node that hosts it uses its view."""
 
     def peer_view(self, local: PeerView) -> PeerView:
-        """The view of all living agents; `local` is the view of this node's agents. Called when the agent is built."""
+        """Return a view of all live agents, given the view of the `local` agents. Called when the agent is built."""
         ...
 
 
 class Electorate(Protocol):
-    """The votes in a realm: one for each enrolled identity, whatever number of names and agents it has."""
+    """The voters of a realm. Each enrolled identity has one vote, however many names and agents it has."""
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Whether that node has a vote; with a key, whether it has it under that key."""
+        """Whether the node has a vote. If `key` is given, the vote must also belong to that key."""
         ...
 
 
 class Standing(Enum):
-    """The trust in an agent during one lifetime."""
+    """The level of trust in an agent during one lifetime of its node."""
 
     TRUSTED = "trusted"
     PROBATION = "probation"
@@ -81,8 +81,8 @@ class Standing(Enum):
 
 
 class StandingView(Protocol):
-    """The trust in other agents, as far as this node knows."""
+    """The level of trust that this node has in other agents."""
 
     def standing(self, peer: PeerId) -> Standing:
-        """The standing of an agent in that lifetime; `TRUSTED` when nothing is known of it."""
+        """Return the standing of an agent. An unknown agent is `TRUSTED`."""
         ...

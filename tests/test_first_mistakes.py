@@ -203,7 +203,7 @@ async def test_a_server_that_is_not_there() -> None:
         port = taken.getsockname()[1]
         ended = await command("ps", "--url", f"nats://127.0.0.1:{port}")
     assert f"127.0.0.1:{port} can't be reached" in ended.err
-    assert "start a nats-server there, check the address, or leave the URL out: a server is started then" in ended.err
+    assert "start a nats-server there, check the address, or leave the URL out to start an embedded server" in ended.err
 
 
 async def test_a_port_in_use(tmp_path: Path) -> None:

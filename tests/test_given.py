@@ -115,7 +115,10 @@ def test_numbers_of_any_type(meant: Any, whole: int | None, real: float | None) 
 @pytest.mark.parametrize(
     ("wrong", "remedy"),
     [
-        (np.array([1, 2]), r"at=array\(\[1, 2\]\): use a number; of an array one element: array\[0\]\.item\(\)"),
+        (
+            np.array([1, 2]),
+            r"at=array\(\[1, 2\]\): use a number. To get one element of an array, write array\[0\]\.item\(\)",
+        ),
         (datetime(2030, 1, 1, tzinfo=UTC), r"at=datetime.*: use a number, its \.timestamp\(\)"),
         (timedelta(seconds=5), r"use a number, its \.total_seconds\(\)"),
         ("5" * 999, r"at='5{79}\.\.\.: use a number$"),

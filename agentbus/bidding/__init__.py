@@ -1,4 +1,4 @@
-"""Jobs put out to tender: rules, messages, the buyer. The bidders are in `agentbus.runtime`."""
+"""Bidding for jobs: award rules, the contract net protocol and the buyer. The bidder is in `agentbus.runtime`."""
 
 from __future__ import annotations
 

@@ -1,10 +1,9 @@
-"""Award rules: the winner of a job, and its price. Pure.
+"""Award rules, which choose the winner of a job and its price.
 
-A rule ranks the bids. The first bidder gets the job, and the next one replaces it if it fails. Of equal bids, the
-earlier one wins. No rule prevents bidders from agreeing on their bids: under `second_price`, two of them can raise the
-price to the job's value.
+A rule ranks the bids. The first bidder gets the job, and the next bidder replaces it if it fails. The earlier of two
+equal bids wins. No rule prevents collusion: under `second_price`, two bidders can raise the price to the job's value.
 
-Sources: W. Vickrey, "Counterspeculation, Auctions, and Competitive Sealed Tenders", Journal of Finance 16 (1961).
+Source: W. Vickrey, "Counterspeculation, Auctions, and Competitive Sealed Tenders", Journal of Finance 16 (1961).
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ class Bid(NamedTuple):
     """A bid for a job.
 
     Attributes:
-        bidder: the agent's name.
-        bid: the amount that it asks for, in the unit of the agents' costs; at least 0.
-        weight: the weight of its policy, 0 to 1.
+        bidder: The name of the agent.
+        bid: The amount that the agent asks for, in the unit of the agents' costs. It is at least 0.
+        weight: The weight of the agent's policy, from 0 to 1.
     """
 
     bidder: str
@@ -36,7 +35,7 @@ class Ranked(NamedTuple):
     """A bid with its price.
 
     Attributes:
-        price: the price by the award rule.
+        price: The price that the award rule sets.
     """
 
     bid: Bid
@@ -44,19 +43,19 @@ class Ranked(NamedTuple):
 
     @property
     def payment(self) -> float:
-        """The winner's payment: its bid, and the share `weight` of the difference between price and bid."""
+        """The winner's payment, which is its bid plus the fraction `weight` of the difference between price and bid."""
         _, bid, weight = self.bid
         return self.price if weight == 1 else bid + weight * (self.price - bid)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AwardRule:
-    """Chooses the winner of a job. Made by `lowest_bid`, `second_price`, `best` and `lowest_bids`.
+    """Chooses the winner of a job. Create a rule with `lowest_bid`, `second_price`, `best` or `lowest_bids`.
 
     Attributes:
-        score: returns the score of a bid; the highest wins.
-        second_price: the price is the next bid, not the winner's own.
-        winners: the number of winners; all of them do the job.
+        score: Returns the score of a bid. The highest score wins.
+        second_price: Whether the price is the next bid instead of the winner's own bid.
+        winners: The number of winners, all of which do the job.
     """
 
     score: Callable[[Bid], float]
@@ -64,11 +63,11 @@ class AwardRule:
     winners: int = 1
 
     def rank(self, bids: Sequence[Bid], value: float | None) -> tuple[list[Ranked], Mapping[str, InvalidBid]]:
-        """The bids, the best first, and those that can't be ranked.
+        """Return the ranked bids, best first, and an error for each bid that could not be scored.
 
         Args:
-            bids: in the order they came.
-            value: the most that the buyer pays, if it has said.
+            bids: The bids in order of arrival.
+            value: The maximum that the buyer pays, or None for no limit.
         """
         scored: list[tuple[float, int, Bid]] = []
         unranked: dict[str, InvalidBid] = {}
@@ -82,8 +81,11 @@ class AwardRule:
                 scored.append((-score, place, bid))
             except ENDING:
                 raise
-            except BaseException as error:  # the score is the application's
-                text = f"the award rule's score of {bid.bidder!r} is no number: {type(error).__name__}: {said(error)}"
+            except BaseException as error:  # `score` is application code
+                text = (
+                    f"the award rule's score of {bid.bidder!r} is not a valid number: {type(error).__name__}: "
+                    f"{said(error)}"
+                )
                 unranked[bid.bidder] = InvalidBid(text)
         scored.sort()
         if not self.second_price:
@@ -102,23 +104,25 @@ _LOWEST_BID = AwardRule(score=_cheapness)
 
 
 def lowest_bid() -> AwardRule:
-    """The lowest bid wins, at its own price."""
+    """Award the job to the lowest bid, and pay that bid."""
     return _LOWEST_BID
 
 
 def second_price() -> AwardRule:
-    """The lowest bid wins, at the price of the next one. Without a next one the price is the job's value, or else the
-    bid (Vickrey)."""
+    """Award the job to the lowest bid, and pay the second-lowest bid (a Vickrey auction).
+
+    If there is only one bid, the price is the job's value, or the bid itself if the job has no value.
+    """
     return AwardRule(score=_cheapness, second_price=True)
 
 
 def best(score: Callable[[Bid], float]) -> AwardRule:
-    """The bid with the highest score wins, at its own price. `score` may consider how the buyer knows the bidder."""
+    """Award the job to the bid with the highest score, and pay that bid. `score` may use a bidder's reputation."""
     return AwardRule(score=score)
 
 
 def lowest_bids(count: int) -> AwardRule:
-    """The `count` lowest bids win, each at its own price. All of these agents do the job."""
+    """Award the job to the `count` lowest bids, and pay each its own bid. All winners do the job."""
     winners = whole(count)
     if winners is None or winners < 1:
         raise ConfigurationError(f"lowest_bids({shown(count)}): use a whole number from 1")
@@ -126,4 +130,4 @@ def lowest_bids(count: int) -> AwardRule:
 
 
 every = lowest_bids
-"""Its first name, which `agentbus.every` has, too."""
+"""An alias of `lowest_bids`, which is unrelated to `agentbus.every`."""

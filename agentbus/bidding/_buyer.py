@@ -1,7 +1,7 @@
-"""Delegating a job: the buyer of the contract net. `negotiation` decides; this module sends and receives its messages.
+"""The buyer's side of the contract net protocol. `Negotiation` decides, and this module does its I/O.
 
-Messages are handled at once, in the transport's callback. Each step of the exchange therefore takes one turn of the
-event loop: the award follows the last bid, and the rejections follow the result.
+Messages are handled directly in the transport's callback, so each step of the protocol takes one loop iteration. The
+award directly follows the last bid, and the rejections directly follow the result.
 """
 
 from __future__ import annotations
@@ -73,23 +73,25 @@ R = TypeVar("R", bound=Message)
 _AWARDED = ("to", "bid", "price", "within_s")
 _DONE = ("type", "value", "winner", "by", "price", "payment")
 _NOT_DONE = ("type", "value", "refused", "failed", "reason")
-"""The facts that are recorded of each decision."""
+"""The names of the facts that are recorded for each kind of decision."""
 
 
 class Delegation(RequestCall, Generic[R]):
-    """One job that is being delegated. The node's `Calls` treat it as the call for proposals.
+    """Delegates one job: sends the call for proposals, collects bids, awards the job and waits for the result.
+
+    The node's call registry treats this object as the pending call for proposals.
 
     Args:
-        port: the buyer's.
-        job: a message of a type that agents bid for.
-        reply: the type of its result.
-        rule: the award rule.
-        terms: the terms of the call.
-        peers: the agents that are alive.
-        log: gets each decision at level debug.
-        window_s, deadline_s, patience_s: see `Negotiation`.
-        cause: what has led to the job: the length of the chain, and the last message.
-        spoken: if the result comes in parts, the longest time without a part, and for all; else None.
+        port: The buyer's port.
+        job: The message that agents bid for.
+        reply: The type of the result.
+        rule: The award rule.
+        terms: The terms of the call.
+        peers: The view of live agents.
+        log: Receives each decision at debug level.
+        window_s, deadline_s, patience_s: See `Negotiation`.
+        cause: The length and the last message of the chain that caused the job.
+        spoken: For a streaming result, the timeout between chunks and the total timeout. Otherwise None.
     """
 
     __slots__ = (
@@ -177,10 +179,10 @@ class Delegation(RequestCall, Generic[R]):
         self._when_s: float | None = None
 
     async def run(self, *, closed: Callable[[], None] | None = None) -> Deal[R]:
-        """Delegates the job. Raises the errors of `Speaker.negotiate`.
+        """Delegate the job, and return the deal. Raises the errors that `negotiate` documents.
 
         Args:
-            closed: called when bidding is over.
+            closed: Called when bidding closes.
         """
         self._closed = closed
         port, machine = self._port, self._machine
@@ -194,13 +196,13 @@ class Delegation(RequestCall, Generic[R]):
             winners = tuple(map(self._winner, ended.winners))
             self._note_end(ended, winners)
         finally:
-            if machine.phase != "bidding":  # else it was cancelled or not sent, which says nothing about silent bidders
+            if machine.phase != "bidding":  # a cancelled or unsent call does not show that bidders are silent
                 self._audience.missed(self._expected - machine.answered)
             if machine.phase != "ended":  # it was cancelled here, or the call could not be sent
                 self.happened(Withdrawn())
             self._tick_at(None)
             self._let_go()
-            self._hears.clear()  # including itself: without cycles, no garbage collection is needed
+            self._hears.clear()  # breaks the reference cycle to self, so no garbage collection is needed
         if ended.error is not None:
             why = self._port.bus.subjects.command(f"why {job_id(self.key)}")
             ended.error.add_note(f"to see why: {why}")
@@ -214,7 +216,7 @@ class Delegation(RequestCall, Generic[R]):
         )
 
     def _let_go(self) -> None:
-        """Waits for no further answer, but for the parts of a winner that has begun to speak."""
+        """Stop waiting for replies, except for the chunks of a winner that has started to stream its result."""
         bus = self._port.bus
         speaks = {self._speakers.get(name) for name in self._machine.done}
         for heard in self._hears:
@@ -234,7 +236,7 @@ class Delegation(RequestCall, Generic[R]):
         return self._port.source
 
     def spoken_by(self, winner: str) -> StreamingCall:
-        """The call that brings the parts of a winner's result."""
+        """Return the call that receives a winner's streaming result."""
         return self._speakers[winner]
 
     def _winner(self, ranked: Ranked) -> Winner[R]:
@@ -251,7 +253,7 @@ class Delegation(RequestCall, Generic[R]):
 
     @property
     def key(self) -> JobKey:
-        """The job's; its number is known once it was called."""
+        """The key of the job. Its sequence number is valid once the call for proposals has been sent."""
         return self._port.source, self._port.bus.epoch, self.sequence
 
     def _note(self, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
@@ -276,7 +278,7 @@ class Delegation(RequestCall, Generic[R]):
                 speaker.future.add_done_callback(partial(self._note_spoken, speaker, facts))
 
     def _note_spoken(self, speaker: StreamingCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
-        """A winner's answer in parts is over: only now it is known whether the job is done."""
+        """Record the outcome of a streaming result, which is known only when the stream ends."""
         error = speaker.reading.error if isinstance(speaker.reading, _FirstPart) else None
         if over.cancelled():
             self._note_failed("the buyer left before the end of the answer")
@@ -293,24 +295,24 @@ class Delegation(RequestCall, Generic[R]):
         self._note("not done", _NOT_DONE, facts)
 
     def _rate(self, bidder: str, error: AgentBusError | None) -> None:
-        """Tells the watcher whether a bidder has kept its promise."""
+        """Report to the watcher whether a bidder completed the job that it won."""
         watcher = self._port.bus.watcher
-        if watcher is not None and not isinstance(error, Busy):  # which is no fault, and was said in time
+        if watcher is not None and not isinstance(error, Busy):  # a timely `Busy` is not a fault
             watcher.saw(bidder, KEPT if error is None else BROKEN)
 
     # -- incoming messages -----------------------------------------------------------------------------------------
 
     def heard(self, winner: str) -> None:
-        """Something has come from a winner: it is at work."""
+        """Record a message from a winner, which shows that the winner is still working."""
         self.happened(Heard(winner))
 
     def happened(self, event: Event) -> None:
-        """Passes an event to the machine, and carries out the effects."""
+        """Pass an event to the state machine, and carry out the effects."""
         machine, todo = self._machine, self._todo
         effects = machine.handle(event, self._time())
         if effects:
             todo.extend(effects)
-        if todo and not self._busy:  # else it happened while an effect was carried out, and its own come after that
+        if todo and not self._busy:  # on re-entry, the outer call runs the new effects in order
             self._busy = True
             while todo:
                 self._carry_out(todo.popleft())
@@ -321,7 +323,7 @@ class Delegation(RequestCall, Generic[R]):
                 self._closed = None
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
-        """A bid, or a refusal."""
+        """Handle a bid or a refusal."""
         if source not in self._audience.known:
             try:
                 check_name(source, "agent")
@@ -338,10 +340,10 @@ class Delegation(RequestCall, Generic[R]):
         elif kind == FAILURE_TYPE:
             self.happened(Declined(source, as_error(payload)))
         else:
-            self.happened(Declined(source, SchemaMismatch(f"the bid can't be read: a {kind} is no bid")))
+            self.happened(Declined(source, SchemaMismatch(f"the bid can't be read: a {kind} is not a bid")))
 
     def performed(self, bidder: str, kind: str, payload: bytes) -> None:
-        """A winner's answer."""
+        """Handle a winner's reply."""
         if kind == FAILURE_TYPE:
             self.happened(Fell(bidder, as_error(payload)))
             return
@@ -355,8 +357,10 @@ class Delegation(RequestCall, Generic[R]):
             self.happened(Performed(bidder))
 
     def spoke(self, bidder: str, kind: str | None, said: bytes | AgentBusError | None) -> None:
-        """The first part of a winner's result; or its end, without a type. From the first part on, nobody replaces the
-        winner."""
+        """Handle the first chunk of a winner's streaming result, or the end of the stream if `kind` is None.
+
+        After the first chunk, the winner cannot be replaced.
+        """
         if isinstance(said, AgentBusError):
             self.happened(Fell(bidder, said))
             return
@@ -371,16 +375,18 @@ class Delegation(RequestCall, Generic[R]):
             self.happened(Performed(bidder))
 
     def refused(self, error: AgentBusError) -> None:
-        """A client that does not use agentbus refuses."""
+        """Handle an error reply from a plain NATS client."""
         self.happened(Declined("", error))
 
     def nobody(self) -> None:
-        """No agent bids for this type."""
+        """Handle the broker's report that no agent bids for this type."""
         self.happened(Nobody())
 
     def _subcontracted(self, bidder: str, payload: bytes) -> tuple[str, bytes]:
-        """Another agent has done the job: keeps its name and payment. Returns the type and the bytes of the result.
-        Raises `SchemaMismatch`, `InvalidBid`."""
+        """Record the name and payment of a subcontractor, and return the type and bytes of its result.
+
+        Raises `SchemaMismatch` or `InvalidBid`.
+        """
         try:
             told = Subcontracted.FromString(payload)
             by = check_name(told.by, "agent")
@@ -392,7 +398,7 @@ class Delegation(RequestCall, Generic[R]):
         return told.type, told.result
 
     def expire(self) -> None:
-        """Handles a deadline of the machine, and checks whether the winners are alive."""
+        """Handle a deadline of the state machine, and check whether the winners are alive."""
         self._bucket = self._when_s = None
         if self._machine.doing:
             lives = _audience(self._port, self._name, self._peers, self._port.bus.loop.time()).lives
@@ -403,7 +409,7 @@ class Delegation(RequestCall, Generic[R]):
         self._tick_at(self._next())
 
     def _next(self) -> float | None:
-        """When to wake."""
+        """Return the time of the next wake-up."""
         when_s = self._machine.next_deadline()
         if when_s is None or not self._lives or self._lives.keys().isdisjoint(self._machine.doing):
             return when_s
@@ -422,7 +428,7 @@ class Delegation(RequestCall, Generic[R]):
             case Ended():
                 if not self._ended.done():
                     self._ended.set_result(effect)
-                if self._rejected is not None:  # after the result: the buyer's next message shares the write
+                if self._rejected is not None:  # sent after the result, to share a write with the next message
                     self._port.bus.hold()
                     subject = self._port.bus.subjects.closed(self._name)
                     self._tell(subject, rejection(self.sequence, self._rejected.price))
@@ -460,7 +466,7 @@ class Delegation(RequestCall, Generic[R]):
             self._port.put(subject, message, hops, cause)
 
     def _tick_at(self, when_s: float | None) -> None:
-        """Wakes at that time or earlier. After an early wake-up it checks the time again."""
+        """Schedule a wake-up at or before `when_s`. After an early wake-up, `expire` schedules the next one."""
         if self._when_s is not None and when_s is not None and self._when_s <= when_s:
             return
         if self._bucket is not None:
@@ -470,7 +476,7 @@ class Delegation(RequestCall, Generic[R]):
 
 
 class _Result(RequestCall):
-    """An award, likewise."""
+    """The pending request that carries an award. It passes the winner's reply to the `Delegation`."""
 
     __slots__ = ("_bidder", "_delegation")
 
@@ -492,10 +498,10 @@ class _Result(RequestCall):
 
 
 class _FirstPart(ChunkQueue):
-    """Where the parts of a winner's result go. The first one decides that it has the job.
+    """Buffers a winner's streaming result, and reports the first chunk, which settles who has the job.
 
     Attributes:
-        error: with which the result has ended.
+        error: The error that ended the stream, if any.
     """
 
     __slots__ = ("_bidder", "_delegation", "error")
@@ -522,7 +528,7 @@ def _audience(port: Port, name: str, peers: PeerView, now: float) -> Audience:
         audience = audiences[name] = Audience()
     if not now - audience.looked_s < LOOK_S:
         alive = peers.alive()
-        if alive is audience.seen and isinstance(alive, tuple):  # a tuple stays the same one until a peer changes
+        if alive is audience.seen and isinstance(alive, tuple):  # the view returns the same tuple until a peer changes
             audience.looked_s = now
         else:
             audience.seen = alive

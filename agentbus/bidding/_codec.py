@@ -1,9 +1,9 @@
-"""The contract net's messages: values to protobuf and back. The only reader of their wire code.
+"""Encodes and decodes the messages of the contract net protocol.
 
-* Calls have a subject of their own, ``{realm}.call.{type}``, so the broker can report that no agent bids.
-* The job travels once, in the call. Bidders keep it, and the award names the call by its number.
-* One rejection on ``{realm}.closed.{type}`` reaches all bidders that have not won, in place of one message each. It
-  comes when the job is done, because until then a bidder may have to replace the winner.
+* Calls for proposals have their own subject, ``{realm}.call.{type}``, so the broker can report that no agent bids.
+* The job is sent once, in the call. Bidders keep it, and the award refers to the call by its number.
+* A single rejection on ``{realm}.closed.{type}`` reaches all losing bidders. It is sent when the job is done, because
+  until then a bidder may have to replace the winner.
 * A refusal is a `Failure`, as for every other request.
 """
 
@@ -54,7 +54,10 @@ SUBCONTRACTED: str = full_name(Subcontracted)
 
 
 class Called(NamedTuple):
-    """A call for proposals as it came; `broken` says why it can't be read; `result` is the type of the result."""
+    """A decoded call for proposals.
+
+    `result` is the name of the result type, and `broken` is the parse error, if any.
+    """
 
     job: bytes
     terms: Terms
@@ -63,14 +66,14 @@ class Called(NamedTuple):
 
 
 class Closed(NamedTuple):
-    """The number of a call that is over, and the price of the job."""
+    """A decoded rejection: the number of the closed call, and the price of the job."""
 
     call: int
     price: float | None
 
 
 def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
-    """A call for proposals."""
+    """Encode a call for proposals."""
     value, team, second_price, again = terms
     message = CallForProposals(job=job, result=result)  # fields that are left out have the default values
     if value is not None:
@@ -85,7 +88,7 @@ def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
 
 
 def call_of(payload: bytes) -> Called:
-    """Reads a call for proposals."""
+    """Decode a call for proposals."""
     try:
         message = CallForProposals.FromString(payload)
         if message.team:
@@ -97,7 +100,7 @@ def call_of(payload: bytes) -> Called:
 
 
 def rejection_of(payload: bytes) -> Closed:
-    """Reads a rejection: the number of the call, and the price if it is valid."""
+    """Decode a rejection. An invalid price becomes None."""
     try:
         message = Rejection.FromString(payload)
     except DecodeError:
@@ -107,13 +110,13 @@ def rejection_of(payload: bytes) -> Closed:
 
 
 def bid_of(bidder: str, payload: bytes) -> Bid:
-    """A bid. Raises `google.protobuf.message.DecodeError`."""
+    """Decode a bid. Raises `google.protobuf.message.DecodeError`."""
     message = Proposal.FromString(payload)
     return Bid(bidder, message.bid, message.weight)
 
 
 def proposal(bid: float, weight: float) -> Proposal:
-    """A bid."""
+    """Encode a bid."""
     message = Proposal()
     message.bid = bid
     message.weight = weight
@@ -121,15 +124,15 @@ def proposal(bid: float, weight: float) -> Proposal:
 
 
 def award(number: int, ranked: Ranked) -> Award:
-    """To the winner of call `number`."""
+    """Encode the award for the winner of call `number`."""
     return Award(call=number, price=ranked.price, payment=ranked.payment)
 
 
 def rejection(number: int, price: float | None) -> Message:
-    """The rejection for the bidders that have not won call `number`."""
+    """Encode the rejection for the losing bidders of call `number`."""
     return Rejection(call=number) if price is None else Rejection(call=number, price=price)
 
 
 def subcontracted(result: Message, payment: float, by: str) -> Subcontracted:
-    """A winner's answer, when another has done the job for it."""
+    """Encode a winner's reply for a job that a subcontractor has done."""
     return Subcontracted(result=result.SerializeToString(), type=full_name(result), payment=payment, by=by)

@@ -1,17 +1,20 @@
-"""The contract net: call for proposals, bids, award, result. Pure: events in, effects out.
+"""The contract net protocol as a state machine without I/O: call for proposals, bids, award and result.
 
-`Negotiation` is one job from its buyer's point of view. Bidding closes when all known bidders have answered, or at the
-end of the window. The best bid wins. The next best bidder replaces a winner that fails, and works beside one that is
-silent; the first result counts. The other bidders are rejected when the job is done, not before: until then they may
-have to replace the winner, and a rejection is final.
+`Negotiation` models one job from the buyer's point of view. Bidding closes when all known bidders have replied, or when
+the bid window ends. The best bid wins. The next best bidder replaces a winner that fails, and runs alongside a winner
+that is silent. The first result counts. The other bidders are rejected only when the job is done, because a rejection
+is final and they may still have to replace the winner.
 
-Invariants: a bidder gets at most one of `Accept` and `Reject`; no more than `winners` work on the job at a time, unless
-one was silent for too long; `Ended` comes once, and nothing after it. With n bidders a job takes at most n + 4 messages
-(the call, n bids, the award, the result, one rejection for all), never more than the 2n + 2 of one rejection
-to each, and at most two more for each winner that failed.
+Invariants:
 
-Source: FIPA Contract Net Interaction Protocol, SC00029H, its refuse, not-understood, failure and cancel branches
-included. R. G. Smith, "The Contract Net Protocol", IEEE Transactions on Computers C-29 (1980).
+* A bidder gets at most one of `Accept` and `Reject`.
+* At most `winners` agents work on the job at a time, unless one of them was silent for too long.
+* `Ended` is emitted once, as the last effect.
+* With n bidders, a job takes at most n + 4 messages: the call, n bids, the award, the result and one shared rejection.
+  That never exceeds the 2n + 2 messages of individual rejections. Each failed winner adds at most two messages.
+
+Sources: FIPA Contract Net Interaction Protocol, SC00029H, including its refuse, not-understood, failure and cancel
+branches. R. G. Smith, "The Contract Net Protocol", IEEE Transactions on Computers C-29 (1980).
 """
 
 from __future__ import annotations
@@ -27,21 +30,21 @@ from ..errors import AgentBusError, AllFailed, DeadlineExceeded, InvalidBid, NoB
 from ._award_rules import AwardRule, Bid, Ranked
 
 PATIENCE = 0.5
-"""The share of the time left that a winner has while another could replace it, unless the buyer says seconds."""
+"""The default fraction of the remaining time for which a winner may be silent before the next bidder gets the job."""
 BIDDING = 0.5
-"""The share of the deadline that bids may take at most, so that there is time for the job."""
+"""The maximum fraction of the deadline that bidding may take, so that time remains for the job."""
 LONGEST = 80
-"""Characters of a wrong number that are told."""
+"""The maximum number of characters of an invalid number that an error shows."""
 
 
 class Terms(NamedTuple):
     """The terms of a call for proposals.
 
     Attributes:
-        value: the most that the buyer pays; None: no limit was given.
-        team: the team that the job is for; may be empty.
-        second_price: whether the price depends on the other bids.
-        again: whether a busy winner offers the job again.
+        value: The maximum that the buyer pays, or None for no limit.
+        team: The team that the job is for. It may be empty.
+        second_price: Whether the price depends on the other bids.
+        again: Whether the call comes from a busy winner that subcontracts the job.
     """
 
     value: float | None = None
@@ -55,14 +58,14 @@ class Terms(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Proposed:
-    """A bid has come."""
+    """A bid has arrived."""
 
     bid: Bid
 
 
 @dataclass(frozen=True, slots=True)
 class Declined:
-    """An agent refuses, or has not understood the call."""
+    """An agent declined to bid, or did not understand the call."""
 
     bidder: str
     why: AgentBusError
@@ -82,14 +85,14 @@ class Performed:
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """A winner has sent the buyer a message: it is at work."""
+    """A winner sent a message to the buyer, which shows that it is still working."""
 
     bidder: str
 
 
 @dataclass(frozen=True, slots=True)
 class Fell:
-    """A winner can't do the job, or can't be reached."""
+    """A winner failed, or cannot be reached."""
 
     bidder: str
     why: AgentBusError
@@ -97,19 +100,19 @@ class Fell:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """A winner is believed dead."""
+    """A winner is believed to be dead."""
 
     bidder: str
 
 
 @dataclass(frozen=True, slots=True)
 class Withdrawn:
-    """The buyer wants the job no longer."""
+    """The buyer has cancelled the job."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """`next_deadline` has come."""
+    """The time that `next_deadline` returned has been reached."""
 
 
 Event = Proposed | Declined | Nobody | Performed | Heard | Fell | Lost | Withdrawn | Tick
@@ -120,7 +123,7 @@ Event = Proposed | Declined | Nobody | Performed | Heard | Fell | Lost | Withdra
 
 @dataclass(frozen=True, slots=True)
 class Accept:
-    """To tell the bidder to do the job, within `timeout_s`."""
+    """Award the job to a bidder, which must finish within `timeout_s`."""
 
     ranked: Ranked
     timeout_s: float
@@ -128,7 +131,7 @@ class Accept:
 
 @dataclass(frozen=True, slots=True)
 class Reject:
-    """Send the price of the job to these bidders; None: it was not done."""
+    """Send the price of the job to the losing bidders. The price is None if the job was not done."""
 
     bidders: tuple[str, ...]
     price: float | None
@@ -136,7 +139,7 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """To tell a winner that its work is not wanted any more."""
+    """Cancel a winner's work on the job."""
 
     bidder: str
 
@@ -146,8 +149,8 @@ class Ended:
     """The job is over.
 
     Attributes:
-        error: the reason for a failure, or None.
-        winners: the winners, the best bid first.
+        error: The reason for the failure, or None if the job succeeded.
+        winners: The winners, best bid first.
     """
 
     error: AgentBusError | None
@@ -158,15 +161,14 @@ Effect = Accept | Reject | Cancel | Ended
 
 
 def invalid(what: str, number: object, most: float | None = None, whose: str = "") -> InvalidBid | None:
-    """Checks that a number is finite, at least 0 and at most `most`. Returns the error, or None."""
+    """Return an error unless the number is finite, at least 0 and at most `most`."""
     highest = inf if most is None else most
-    if isinstance(number, float):  # as most are; to ask for the Protocol takes twenty times as long
+    if isinstance(number, float):  # the common case; the protocol check is twenty times slower
         if 0 <= number <= highest and number != inf:
             return None
     elif isinstance(number, SupportsFloat):
-        with suppress(
-            ArithmeticError, ValueError, TypeError
-        ):  # an int beyond all floats, or another type that only looks like a number
+        # The value may be an int that is too large for a float, or a type that only looks like a number.
+        with suppress(ArithmeticError, ValueError, TypeError):
             if 0 <= float(number) <= highest and float(number) != inf:
                 return None
     limit = "" if most is None else f" to {most:g}"
@@ -174,29 +176,29 @@ def invalid(what: str, number: object, most: float | None = None, whose: str = "
         what = f"{what} {whose!r}"
     try:
         told = repr(number)[:LONGEST]
-    except Exception:  # Python writes no int of 4,301 digits, and the value may be anything
-        told = f"an {type(number).__name__} that can't be written"
+    except Exception:  # for example, Python refuses to format an int of more than 4,300 digits
+        told = f"an {type(number).__name__} that cannot be printed"
     return InvalidBid(f"{what} is {told}: it has to be a number from 0{limit}")
 
 
 class Negotiation:
-    """One job.
+    """The buyer's state machine for one job.
 
     Args:
-        rule: the award rule.
-        value: the most that the buyer pays.
-        expected: names of the known bidders. Without any, bidding lasts for the whole window.
-        now: seconds.
-        window_s: the longest time for bids; half of `deadline_s` at most.
-        deadline_s: the time for everything.
-        patience_s: how long a winner may be silent before the next best gets the job, too; by default half of the time
-            that is left.
+        rule: The award rule.
+        value: The maximum that the buyer pays.
+        expected: The names of the known bidders. If there are none, bidding lasts for the whole window.
+        now: The current time in seconds.
+        window_s: The maximum time for bidding. It is limited to half of `deadline_s`.
+        deadline_s: The total time for bidding and doing the job.
+        patience_s: How long a winner may be silent before the next best bidder also gets the job. The default is half
+            of the remaining time.
 
     Attributes:
-        phase: the present phase.
-        answered: the agents that have answered.
-        refusals: the reasons of agents without a valid bid, by name.
-        failures: the errors of winners that failed, by name.
+        phase: The current phase.
+        answered: The agents that have replied to the call.
+        refusals: The reason of each agent that made no valid bid, by name.
+        failures: The error of each winner that failed, by name.
     """
 
     def __init__(
@@ -234,21 +236,21 @@ class Negotiation:
 
     @property
     def accepted(self) -> KeysView[str]:
-        """All that have had the job."""
+        """All agents to which the job has been awarded."""
         return self._accepted.keys()
 
     @property
     def done(self) -> Sequence[str]:
-        """The winners that have done it."""
+        """The winners that have completed the job."""
         return self._done
 
     @property
     def doing(self) -> KeysView[str]:
-        """The winners that work on the job."""
+        """The winners that are working on the job."""
         return self._until.keys()
 
     def next_deadline(self) -> float | None:
-        """When `Tick` is due, or None."""
+        """Return the time at which the next `Tick` is due, or None."""
         if self.phase == "bidding":
             return self._closes_s
         if self.phase == "doing":
@@ -256,7 +258,7 @@ class Negotiation:
         return None
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Handles an event, and returns the effects."""
+        """Handle an event, and return its effects."""
         if self.phase == "ended":
             return []
         match event:
@@ -325,9 +327,9 @@ class Negotiation:
             few = f"{len(ranked)} bids of at least {wanted}" if ranked else "no bid"
             said = "; ".join(f"{name}: {why}" for name, why in list(self.refusals.items())[:3])
             nobody = "nobody else answered" if ranked else "nobody answered"
-            nobody += f" within {self._window_s:g} s: bid_window_s= says how long bids may take"
+            nobody += f" within {self._window_s:g} s. Increase bid_window_s= to wait longer for bids."
             return self._end(NoBids(f"{few}: {said or nobody}", refusals=self.refusals))
-        if now >= self._ends_s:  # the buyer stood still
+        if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
         self._rank = ranked
@@ -342,7 +344,7 @@ class Negotiation:
         return Accept(ranked, self._ends_s - now)
 
     def _patient_until(self, now: float) -> float:
-        """When a winner that is silent from now on is replaced."""
+        """Return the time at which a winner is replaced if it stays silent from now on."""
         if not self._next:
             return self._ends_s
         patience_s = (self._ends_s - now) * PATIENCE if self._patience_s is None else self._patience_s
@@ -352,7 +354,7 @@ class Negotiation:
         if bidder not in self._accepted or bidder in self._done:
             return []
         if bidder not in self._until and bidder not in self._dead:
-            return []  # it has said that it failed
+            return []  # it has already reported a failure
         self.failures.pop(bidder, None)
         self._until.pop(bidder, None)
         self._done.append(bidder)
@@ -387,9 +389,11 @@ class Negotiation:
             return self._late(f"{', '.join(map(repr, self._until))} had the job{failed}")
         effects: list[Effect] = []
         for bidder in [name for name, until_s in self._until.items() if until_s <= now]:
-            self._until[bidder] = self._ends_s  # it goes on, and may still be the first
+            self._until[bidder] = self._ends_s  # the winner continues, and may still finish first
             if self._next:
-                self.failures[bidder] = DeadlineExceeded("it was silent for so long that another got the job, too")
+                self.failures[bidder] = DeadlineExceeded(
+                    "it was silent for so long that another bidder also got the job"
+                )
                 effects.append(self._accept(self._next.popleft(), now))
         return effects
 
@@ -400,7 +404,7 @@ class Negotiation:
         self.phase = "ended"
         winners = tuple(entry for entry in self._rank if entry.bid.bidder in self._done) if error is None else ()
         effects: list[Effect] = []
-        if not isinstance(error, DeadlineExceeded):  # then no message is needed: all agents have the same deadline
+        if not isinstance(error, DeadlineExceeded):  # at the deadline no message is needed, because all agents share it
             price = max((winner.price for winner in winners), default=None)
             effects += [Cancel(bidder) for bidder in (*self._until, *self._dead) if bidder not in self._done]
             if lost := tuple(bidder for bidder in self._proposers if bidder not in self._accepted):

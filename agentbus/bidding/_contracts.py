@@ -1,4 +1,4 @@
-"""A contract as its winner sees it, and its state while it is under way. Pure."""
+"""A contract from the winner's point of view, and its state while the job runs."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ if TYPE_CHECKING:
 
 
 class Contract(NamedTuple):
-    """An award as its winner sees it: ``ctx.contract``.
+    """The award that an agent has won, available as ``ctx.contract``.
 
     Attributes:
-        job: the job's id, for ``agentbus why``.
-        buyer: the name of the buyer.
-        terms: the terms of the call, such as the job's value and its team.
-        bid: this agent's bid.
-        cost: the job's cost for this agent.
-        price: the price by the award rule.
-        payment: the amount due to this agent, by the weight of its policy.
+        job: The id of the job, for ``agentbus why``.
+        buyer: The name of the buyer.
+        terms: The terms of the call, such as the job's value and its team.
+        bid: This agent's bid.
+        cost: This agent's cost for the job.
+        price: The price that the award rule set.
+        payment: The amount due to this agent, which depends on the weight of its policy.
     """
 
     job: str
@@ -34,13 +34,13 @@ class Contract(NamedTuple):
 
 @dataclass(slots=True)
 class Engagement:
-    """A contract under way at its winner.
+    """The state of a contract that its winner is working on.
 
     Attributes:
-        cancelled: the buyer wants it no longer.
-        ended: it is done, failed or given up.
-        kept: the winner does it itself.
-        stop: ends its handler, while that runs.
+        cancelled: Whether the buyer has cancelled the job.
+        ended: Whether the job is done, has failed or was abandoned.
+        kept: Whether the winner does the job itself instead of subcontracting it.
+        stop: Stops the handler, while the handler is running.
     """
 
     contract: Contract
@@ -50,13 +50,13 @@ class Engagement:
     stop: Callable[[], None] | None = None
 
     def cancel(self) -> None:
-        """Ends it, or lets it not begin."""
+        """Stop the handler, or prevent it from starting."""
         self.cancelled = True
         if self.stop is not None:
             self.stop()
 
     def begin(self, stop: Callable[[], None], *, late: bool) -> bool:
-        """Its handler is about to run. False: it is over, cancelled or `late`."""
+        """Register the handler that is about to run. If the job is cancelled or `late`, end it and return False."""
         if late or self.cancelled:
             self.end()
             return False
@@ -64,6 +64,5 @@ class Engagement:
         return True
 
     def end(self) -> None:
-        """It is over."""
         self.ended = True
         self.stop = None

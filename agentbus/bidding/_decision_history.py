@@ -1,7 +1,7 @@
-"""Decisions about jobs, recorded for ``agentbus why JOB``. Pure.
+"""The history of decisions about jobs, for ``agentbus why JOB``.
 
-A node keeps the last `KEPT` decisions of its agents, as buyers and as bidders, in memory until it ends. The audit log
-(`agentbus.ledger`) can keep them longer: it gets each decision as it is made.
+A node keeps the last `KEPT` decisions of its buyers and bidders in memory until it stops. The audit log
+(`agentbus.ledger`) can subscribe to decisions to store them for longer.
 """
 
 from __future__ import annotations
@@ -20,33 +20,33 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
 KEPT = 16_384
-"""Decisions that a node keeps: of about 1,400 jobs among eight bidders and their buyer on it."""
+"""The number of decisions that a node keeps. This covers about 1,400 jobs if it hosts a buyer and eight bidders."""
 TOLD = 1000
-"""Decisions that it tells of at once, the newest."""
+"""The maximum number of decisions that one query returns. The newest are returned."""
 LONGEST = 500
-"""Characters of a reason."""
+"""The maximum length of a reason in characters."""
 
 _PLAIN = frozenset({int, float, bool, type(None)})
-"""Types that are returned as they are, like short texts."""
+"""Types that are stored without conversion, as short strings are."""
 
 JobKey = tuple[str, int, int]
-"""A call's message id: the buyer, the life of its node, the number."""
+"""The message id of a call for proposals: the buyer, the epoch of its node, and the sequence number."""
 
 
 def job_id(key: JobKey) -> str:
-    """As it is written in logs, deals and errors: ``buyer:epoch:number``."""
+    """Format a key as ``buyer:epoch:number``, which is how logs, deals and errors show it."""
     return f"{key[0]}:{key[1]}:{key[2]}"
 
 
 class Decided(NamedTuple):
-    """One decision.
+    """One recorded decision about a job.
 
     Attributes:
-        key: the job.
-        at_us: the time, microseconds since 1970 by the node's clock; for display only.
-        agent: the agent that decided.
-        what: ``bid``, ``refused``, ``awarded``...
-        facts: the reasons, by name.
+        key: The key of the job.
+        at_us: The time by the node's clock, in microseconds since 1970. It is for display only.
+        agent: The agent that decided.
+        what: The kind of decision, such as ``bid``, ``refused`` or ``awarded``.
+        facts: The reasons for the decision, by name.
     """
 
     key: JobKey
@@ -65,10 +65,10 @@ def _decided(entry: _Kept) -> Decided:
 
 
 class Decisions:
-    """One node's.
+    """A ring buffer of the decisions that the agents of one node have made about jobs.
 
     Args:
-        clock_us: microseconds since 1970.
+        clock_us: Returns the time in microseconds since 1970.
     """
 
     __slots__ = ("_clock_us", "_kept", "_takers")
@@ -79,8 +79,10 @@ class Decisions:
         self._takers: tuple[Callable[[Decided], None], ...] = ()
 
     def hand_to(self, take: Callable[[Decided], None]) -> Callable[[], None]:
-        """Calls `take` with each decision as it is made. The returned function ends that. `take` runs within the
-        negotiation, so it must not wait. Its errors are logged and have no other effect."""
+        """Call `take` with each new decision, and return a function that unsubscribes it.
+
+        `take` runs inside the negotiation, so it must not block. Its exceptions are logged and otherwise ignored.
+        """
         self._takers += (take,)
 
         def end() -> None:
@@ -98,12 +100,13 @@ class Decisions:
         values: tuple[Any, ...],
         at_us: int = 0,
     ) -> None:
-        """Keeps a decision, and logs it at level debug.
-        Values other than numbers and texts are kept as text, because an error may refer to large objects. Entries are
-        tuples of plain values, which the garbage collector ignores: each job makes a dozen.
+        """Record a decision, and log it at debug level.
+
+        Values other than numbers and strings are stored as strings, because an error may refer to large objects. Each
+        job creates about a dozen entries, so entries are tuples of plain values, which the garbage collector ignores.
 
         Args:
-            at_us: now, by this clock, where the caller has looked; 0: it has not.
+            at_us: The current time if the caller has already read the clock, and 0 otherwise.
         """
         for value in values:
             kind = value.__class__
@@ -123,28 +126,28 @@ class Decisions:
             try:
                 take(_decided(entry))
             except Exception as error:
-                log.error("a decision was not taken", job=job_id(entry[0]), what=entry[3], error=repr(error))
+                log.error("a subscriber to decisions failed", job=job_id(entry[0]), what=entry[3], error=repr(error))
 
     def of(self, job: str) -> Iterator[Decided]:
-        """The decisions about a job, the oldest first; of all jobs if `job` is empty. At most `TOLD`."""
+        """Yield up to `TOLD` decisions about a job, oldest first. An empty `job` selects all jobs."""
         found = [entry for entry in self._kept if not job or job_id(entry[0]) == job]
         yield from map(_decided, found[-TOLD:])
 
 
 def written(node: str, entry: Decided) -> bytes:
-    """A decision as a node tells it: JSON."""
+    """Encode a decision as the JSON that a node sends in reply to a query."""
     facts = {name: _plain(fact) for name, fact in entry.facts.items()}
     told = {"job": job_id(entry.key), "at_us": entry.at_us, "node": node, "agent": entry.agent, "what": entry.what}
     return json.dumps({**told, "facts": facts}).encode()
 
 
 def _plain(fact: Any) -> Any:
-    """As JSON holds it: numbers that are finite, words, and lists and dicts of them."""
+    """Convert a fact for JSON. Finite numbers, booleans and None are kept, and other values become short strings."""
     if fact is None or isinstance(fact, bool) or (isinstance(fact, int | float) and abs(fact) <= float_info.max):
         return fact
     if isinstance(fact, BaseException):
         return clip(f"{type(fact).__name__}: {said(fact)}", LONGEST)
     try:
         return clip(str(fact), LONGEST)
-    except Exception:  # it is whatever a cost method has returned
+    except Exception:  # a cost method may have returned any object
         return type(fact).__name__

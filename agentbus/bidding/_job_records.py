@@ -1,4 +1,4 @@
-"""The records of a node about jobs, kept for as long as it runs."""
+"""The state that a node keeps about jobs: past decisions, known bidders and jobs in progress."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from ._known_bidders import Audience
 
 WINDOW_S = 0.5
-"""The default for the longest time for bids, seconds. The buyer waits for so long if no bidder is known."""
+"""The default bid window in seconds. A buyer that knows no bidders waits for the whole window."""
 
 
 class JobRecords:
-    """One node's: ``bus.shared(JobRecords)``.
+    """The job state that all agents of a node share. Get it with ``bus.shared(JobRecords)``.
 
     Attributes:
-        decisions: the decisions of its agents, as buyers and as bidders.
-        audiences: the known bidders, by the type of the jobs.
-        at_work: the jobs under way, by winner. Change it by `begin` and `end`.
+        decisions: The decisions of the node's buyers and bidders.
+        audiences: The known bidders, by job type.
+        at_work: The jobs in progress, by winner. Change it only with `begin` and `end`.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -31,12 +31,12 @@ class JobRecords:
         self.at_work: dict[str, list[Delegation[Any]]] = {}
 
     def begin(self, winner: str, delegation: Delegation[Any]) -> None:
-        """A winner has got a job of this node."""
+        """Record that a winner has started a job of one of this node's buyers."""
         self.at_work.setdefault(winner, []).append(delegation)
         self._bus.on_answer = self.heard
 
     def end(self, winner: str, delegation: Delegation[Any]) -> None:
-        """The winner's work is over."""
+        """Record that a winner has stopped working on a job."""
         jobs = self.at_work.get(winner, [])
         if delegation in jobs:
             jobs.remove(delegation)
@@ -46,8 +46,10 @@ class JobRecords:
             self._bus.on_answer = None
 
     def heard(self, sender: str, buyer: str = "") -> None:
-        """A message has come from an agent to a buyer, or an answer to its node. If the agent has a job of it, it is at
-        work."""
+        """Treat a message from `sender` as progress on the jobs that it is doing for `buyer`.
+
+        An empty `buyer` stands for all buyers of this node.
+        """
         for delegation in tuple(self.at_work.get(sender, ())):
             if buyer in ("", delegation.buyer):
                 delegation.heard(sender)

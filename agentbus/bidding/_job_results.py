@@ -15,16 +15,16 @@ R = TypeVar("R", bound=Message)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Winner(Generic[R]):
-    """An agent that did a job.
+    """An agent that completed a job.
 
     Attributes:
-        agent: the agent that won the job.
-        by: the agent that did it: the winner, unless that was busy and offered the job to others.
-        bid: the winner's bid.
-        price: the price by the award rule.
-        payment: the amount due to the winner. It follows from the price, the weight of the winner's policy, and what
-            the winner saved by offering the job to others.
-        result: the result.
+        agent: The agent that won the job.
+        by: The agent that did the job. This is the winner, unless the winner was busy and subcontracted the job.
+        bid: The winner's bid.
+        price: The price that the award rule set.
+        payment: The amount due to the winner. It depends on the price, the weight of the winner's policy, and what the
+            winner saved by subcontracting.
+        result: The result of the job.
     """
 
     agent: str
@@ -37,14 +37,14 @@ class Winner(Generic[R]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deal(Generic[R]):
-    """How a job was done.
+    """The outcome of a completed job.
 
     Attributes:
-        job: the job's id, for ``agentbus why``.
-        winners: the agents that did it, the best bid first: one, unless the award rule is `lowest_bids`.
-        bidders: the number of agents that answered the call.
-        refusals: the agents without a valid bid: name to reason.
-        failures: the winners that failed before the job was done: name to error.
+        job: The id of the job, for ``agentbus why``.
+        winners: The agents that did the job, best bid first. There is one, unless the award rule is `lowest_bids`.
+        bidders: The number of agents that replied to the call for proposals.
+        refusals: The reason of each agent that made no valid bid, by name.
+        failures: The error of each winner that failed before the job was done, by name.
     """
 
     job: str

@@ -6,21 +6,23 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 LOOK_S = 0.5
-"""Seconds for which the bidders of the peers' view are cached."""
+"""Seconds for which the bidders in the peer view are cached."""
 REMEMBER = 4096
-"""Bidders that an `Audience` remembers at most."""
+"""The maximum number of past bidders that are remembered for one job type."""
 
 
 @dataclass(slots=True)
 class Audience:
-    """The known bidders for jobs of one type: those in the peers' view, and those that have answered before. A bidder
-    that is silent when bidding closes is not waited for again until it answers or restarts.
+    """The bidders that a call for proposals of one job type waits for.
+
+    These are the bidders in the peer view and the bidders that have replied before. A bidder that is silent when
+    bidding closes is not waited for again until it replies or restarts.
 
     Attributes:
-        looked_s: the time at which the peers' view was last read.
-        seen: what it returned.
-        lives: the agents in it, and the epoch of each. A new mapping each time.
-        known: the agents that have answered before.
+        looked_s: The time at which the peer view was last read.
+        seen: The value that the peer view returned.
+        lives: The epoch of each bidder in the peer view. The mapping is replaced on each update.
+        known: The agents that have replied before.
     """
 
     looked_s: float = float("-inf")
@@ -31,28 +33,28 @@ class Audience:
     _expected: frozenset[str] | None = None
 
     def look(self, lives: Mapping[str, int], now: float) -> None:
-        """Takes the agents of the peers' view, with the epoch of each."""
+        """Update the bidders from the peer view, given as a mapping from name to epoch."""
         self.looked_s = now
         self.lives = dict(lives)
         self._silent = {name: epoch for name, epoch in self._silent.items() if name in lives}
         self._expected = None
 
     def expected(self) -> frozenset[str]:
-        """The agents that should answer the next call."""
+        """Return the agents that should reply to the next call."""
         if self._expected is None:
             viewed = (name for name, epoch in self.lives.items() if self._silent.get(name) != epoch)
             self._expected = frozenset((*self.known, *viewed))
         return self._expected
 
     def heard(self, name: str) -> None:
-        """That agent has answered, for the first time or again after a silence."""
+        """Record that an agent has replied, for the first time or after being silent."""
         self._expected = None
         self._silent.pop(name, None)
         if len(self.known) < REMEMBER:
             self.known[name] = None
 
     def missed(self, names: Collection[str]) -> None:
-        """These have not answered."""
+        """Record that these agents did not reply."""
         for name in names:
             self._expected = None
             self.known.pop(name, None)

@@ -1,10 +1,10 @@
-"""Messages that are declared in Python, in place of a ``.proto`` file. See docs/guides/messages.md.
+"""Protobuf messages that are declared in Python instead of in a ``.proto`` file. See docs/guides/messages.md.
 
-* `Message`: the base class of a declaration
-* `field`: a field's default, or its number
-* `Time`: the type of a field that holds a moment
+* `Message` is the base class of a declaration.
+* `field` sets the default or the number of a field.
+* `Time` is the type of a timestamp field.
 
-They are imported when they are first used: agents whose messages come from ``.proto`` files need none of them.
+These names are imported on first use, because agents whose messages come from ``.proto`` files do not need them.
 """
 
 from __future__ import annotations

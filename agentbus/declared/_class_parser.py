@@ -1,4 +1,4 @@
-"""From the body of a class to the description of a message. Raises errors that say what to write."""
+"""Turns the body of a `Message` class into a protobuf file descriptor, and rejects invalid declarations."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ from ._field_options import MISSING, FieldOptions
 from ._type_mapping import MESSAGE, Kind, Reader, Shape, unknown_name
 
 FOLDER = "declared/"
-"""Where the names of described files begin, so that they are those of no ``.proto`` file."""
+"""The prefix of the file names of declared messages. It avoids conflicts with real ``.proto`` files."""
 MAX_NUMBER = 2**29 - 1
 _COMPILED = frozenset({"__module__", "__qualname__", "__annotations__", "__doc__", "__annotate__", "__annotate_func__"})
-"""What Python itself puts into a class."""
+"""The names that Python adds to every class body."""
 ONE, MANY = FieldDescriptorProto.LABEL_OPTIONAL, FieldDescriptorProto.LABEL_REPEATED
 _ZEROS: Mapping[int, object] = {FieldDescriptorProto.TYPE_STRING: "", FieldDescriptorProto.TYPE_BYTES: b""}
 TAKEN = frozenset(dir(Message))
-"""Names that every message has for itself."""
+"""The attributes of every protobuf message, which fields cannot use as names."""
 
 
 @dataclass(slots=True)
 class Draft:
-    """A message that is described, and not made yet.
+    """A parsed declaration whose class has not been created yet.
 
     Attributes:
-        file: its description.
-        shapes: what each field is, by name.
+        file: The file descriptor.
+        shapes: The type of each field, by name.
     """
 
     file: FileDescriptorProto
@@ -41,16 +41,16 @@ class Draft:
 
 
 def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) -> Draft:
-    """Describes the message of a class statement.
+    """Parse a class statement.
 
     Args:
-        name: the class's.
-        package: the message's; may be empty.
-        body: the names in the class.
-        frame: where the class statement stands: what its annotations name is looked up there.
+        name: The name of the class.
+        package: The protobuf package, which may be empty.
+        body: The namespace of the class.
+        frame: The frame of the class statement, in which annotations are resolved.
 
     Raises:
-        DefinitionError: anything that a message cannot be.
+        DefinitionError: The class is not a valid message.
     """
     _check_names(name, package)
     annotations = _annotations(name, body)
@@ -94,27 +94,30 @@ def _is_name(text: str) -> bool:
 
 def _check_names(name: str, package: str) -> None:
     if not _is_name(name):
-        raise DefinitionError(f"class {name}: protobuf knows names of ASCII letters, digits and _ only")
+        raise DefinitionError(
+            f"class {name}: protobuf names may contain only ASCII letters, digits and _. Rename the class."
+        )
     if package and not all(map(_is_name, package.split("."))):
         raise DefinitionError(
-            f"class {name}: package={package!r} is no package's name: write letters, digits and _, as in 'climate.v1'"
+            f"class {name}: package={package!r} is not a valid package name. Use letters, digits and _, as in "
+            "'climate.v1'"
         )
 
 
 def _misnamed(field: str) -> str:
     if field in TAKEN:
-        return f"every protobuf message has a {field} of its own: rename the field"
-    return "protobuf knows names of ASCII letters, digits and _ only"
+        return f"every protobuf message already has an attribute {field}. Rename the field."
+    return "protobuf names may contain only ASCII letters, digits and _. Rename the field."
 
 
 def _check_rest(name: str, annotations: Mapping[str, object], body: Mapping[str, Any]) -> None:
-    """Refuses what else there is in the class: it would be lost without a word."""
+    """Reject class members that are not fields, because protobuf would silently drop them."""
     for member, value in body.items():
         if member in annotations or member in _COMPILED:
             continue
         if isinstance(value, FunctionType | staticmethod | classmethod | property):
             raise DefinitionError(
-                f"{name}.{member}: a message has fields and no methods: write a function, "
+                f"{name}.{member}: a message has fields and no methods. Write a function instead: "
                 f"`def {member}(message: {name})`"
             )
         if isinstance(value, type):
@@ -129,13 +132,13 @@ def _number(name: str, value: object, numbers: dict[int, str]) -> int:
         number = number_of(name)
     elif type(number) is not int or not 0 < number <= MAX_NUMBER or number in RESERVED:
         raise DefinitionError(
-            f"number={number!r}: write a whole number from 1 to {MAX_NUMBER}, without {RESERVED[0]} to {RESERVED[-1]}"
+            f"number={number!r}: write a whole number from 1 to {MAX_NUMBER}, except {RESERVED[0]} to {RESERVED[-1]}"
         )
     other = numbers.setdefault(number, name)
     if other != name:
         free = next(free for free in count(1) if free not in numbers)
         raise DefinitionError(
-            f"the field {other!r} has the number {number:,}, too: rename the newer one of the two, or give it "
+            f"the field {other!r} also has the number {number:,}. Rename the newer field, or give it "
             f"`field(number={free})`"
         )
     return number
@@ -156,7 +159,7 @@ def _check_default(name: str, shape: Shape, value: Any) -> None:
         factory = "dict" if shape.key else "list"
         instead = f"= field(default_factory={factory})" if shape.repeated else "| None = None"
         raise DefinitionError(
-            f"a field that is not set has its type's zero value, and no other default, such as {value!r}: write "
+            f"an unset field has its type's zero value, so its default cannot be {value!r}. Instead, write "
             f"`{name}: ... {instead}`, and choose the value where you read the field"
         )
 
@@ -171,12 +174,12 @@ def _add(message: DescriptorProto, full_name: str, name: str, number: int, shape
         kind = Kind(MESSAGE, f".{full_name}.{entry.name}")
     label, type_name = MANY if shape.repeated else ONE, kind.type_name or None
     field = message.field.add(name=name, number=number, label=label, type=kind.type, type_name=type_name)
-    if shape.optional and kind.type != MESSAGE:  # a message tells by itself whether it is set
+    if shape.optional and kind.type != MESSAGE:  # message fields always track presence
         field.proto3_optional = True
         field.oneof_index = len(message.oneof_decl)
         message.oneof_decl.add(name=f"_{name}")
 
 
 def _camel(name: str) -> str:
-    """``by_room`` as ``ByRoom``: protobuf derives the name of a map's entry so."""
+    """Convert ``by_room`` to ``ByRoom``, as protobuf does for the entry type of a map."""
     return "".join(part[:1].upper() + part[1:] for part in name.split("_"))

@@ -1,4 +1,4 @@
-"""Types that describe themselves: what an agent answers to `DescribeTypes`, and the files that a set of types needs."""
+"""Answers `DescribeTypes` requests with the file descriptors of message types."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ DESCRIBE: str = DescribeTypes.DESCRIPTOR.full_name
 
 
 def described(names: Iterable[str], own: Iterable[type[Message]]) -> TypeDescriptions:
-    """The descriptions of the types of those names, or else of the `own` types of an agent.
+    """Describe the types in `names`, or the agent's `own` types if no names are given.
 
-    A type is known when its Python code is imported: this process may send it without hearing or answering it.
+    Every imported type can be described, because a process may send a type that it does not handle.
     """
     answer = TypeDescriptions()
     found: list[Any] = []
@@ -37,7 +37,7 @@ def described(names: Iterable[str], own: Iterable[type[Message]]) -> TypeDescrip
 
 
 def files_of(descriptors: Iterable[Any]) -> list[FileDescriptorProto]:
-    """The files that define the types of those descriptors, each behind those that it imports."""
+    """Return the files that define the given types, each after the files that it imports."""
     from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
     files: dict[str, FileDescriptorProto] = {}

@@ -1,4 +1,4 @@
-"""Questions about fields that the supported versions of protobuf answer in different ways. Pure."""
+"""Descriptor queries that hide the differences between the supported versions of protobuf."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Reading and setting fields of declared messages as their annotations promise.
+"""Makes the fields of declared messages behave as their annotations say.
 
-Protobuf's own classes differ in three ways from what a type checker reads in a declaration. An optional field that is
-not set gives the zero value and not None. An enum's value is a plain number. Lists, maps and messages can't be set.
+Protobuf's classes differ in three ways from what a type checker expects of a declaration. An unset optional field
+returns the zero value instead of None. An enum field returns a plain number. Lists, maps and messages cannot be
+assigned.
 """
 
 from __future__ import annotations
@@ -18,13 +19,14 @@ from ._times import timestamp
 from ._type_mapping import TIMESTAMP, Shape
 
 _BASE: Any = DescriptorProto.__mro__[1]
-"""The class that has the fields of all messages."""
+"""The base class that implements field access for all messages."""
 KEPT: Mapping[str, Any] = {name: getattr(_BASE, name) for name in ("__init__", "__eq__", "__repr__")}
-"""What a declared class has itself, so that a needless ``@dataclass`` above it replaces nothing."""
+"""Methods that each declared class defines itself, so that a needless ``@dataclass`` decorator does not replace
+them."""
 
 
 def access(shapes: Mapping[str, Shape]) -> dict[str, Any]:
-    """The methods that read and set the fields of those shapes. A class of plain scalars needs none."""
+    """Return the attribute access methods for a class with these fields. A class of plain scalars needs none."""
     special = {
         name: shape for name, shape in shapes.items() if shape.repeated or shape.optional or shape.kind.type_name
     }
@@ -40,19 +42,19 @@ def _differs(shape: Shape) -> bool:
 
 
 def _view(name: str, shape: Shape) -> Callable[[Message, Any], Any]:
-    """What turns protobuf's value into the annotation's."""
+    """Return a function that converts protobuf's value to the annotated type."""
     known = {int(member): member for member in shape.kind.python or ()}
 
     def view(message: Message, value: Any) -> Any:
         if shape.optional and not message.HasField(name) and not _protobuf_reads():
             return None
-        return known.get(value, value) if known else value  # a newer sender may know further members
+        return known.get(value, value) if known else value  # a newer sender may know more members
 
     return view
 
 
 def _protobuf_reads() -> bool:
-    """Whether a module of protobuf reads the field: `json_format`, say, fills the empty message that it gets."""
+    """Whether protobuf itself reads the field. For example, `json_format` needs an empty message to fill, not None."""
     reader = sys._getframe(3)  # pyright: ignore[reportPrivateUsage]
     return reader.f_globals.get("__name__", "").startswith("google.protobuf.")
 
@@ -106,7 +108,7 @@ def _setter(shapes: Mapping[str, Shape]) -> Any:
         if shape is not None and isinstance(value, str) and shape.kind.type_name == TIMESTAMP.type_name:
             value = _with_timestamps(self, name, value)
         if shape is not None and shape.repeated:
-            copied = type(self)(**{name: value})  # raises what the constructor does, before anything is lost
+            copied = type(self)(**{name: value})  # validates the value before the old one is cleared
             self.ClearField(name)
             self.MergeFrom(copied)
         elif shape is not None and isinstance(value, Message):

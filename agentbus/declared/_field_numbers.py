@@ -9,15 +9,19 @@ from functools import lru_cache
 from hashlib import sha256
 
 FIRST, LAST = 2_048, 262_143
-"""Below `FIRST` a tag takes one or two bytes, above `LAST` four: between them, all fields cost the same three."""
+"""The range of derived numbers, in which every tag takes three bytes."""
 RESERVED = range(19_000, 20_000)
-"""Numbers that protobuf keeps for itself."""
+"""Numbers that protobuf reserves."""
 PLACES = LAST - FIRST + 1 - len(RESERVED)
 
 
 @lru_cache(4096)
 def number_of(name: str) -> int:
-    """The number of the field of that name: SHA-256 of the name, its first eight bytes as a big-endian number, modulo
-    the count of numbers there are."""
+    """Derive the number of a field from its name.
+
+    The first eight bytes of the name's SHA-256 hash are read as a big-endian integer, modulo the count of available
+    numbers. Stored messages contain these numbers, so the rule is part of the wire format (docs/wire.md) and must never
+    change.
+    """
     number = FIRST + int.from_bytes(sha256(name.encode()).digest()[:8], "big") % PLACES
     return number if number < RESERVED.start else number + len(RESERVED)

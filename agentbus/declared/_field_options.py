@@ -1,4 +1,4 @@
-"""What a declaration writes beside plain annotations: `field` and `Time`."""
+"""The `field` function and the `Time` type, which declarations use in addition to plain annotations."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MISSING: Any = object()
 
 @dataclass(slots=True)
 class FieldOptions:
-    """What `field` was given."""
+    """The arguments of a call to `field`."""
 
     default: Any
     default_factory: Callable[[], Any] | None
@@ -28,14 +28,14 @@ def field(*, number: int) -> Any: ...
 def field(
     *, default: Any = MISSING, default_factory: Callable[[], Any] | None = None, number: int | None = None
 ) -> Any:
-    """The options of one field of a `Message`.
+    """Set the options of a field of a `Message`.
 
     Args:
-        default: the value of a field that is not set, which is its type's zero value. Type checkers then no longer ask
-            for the field in the constructor.
-        default_factory: the same for a list or a map: ``field(default_factory=list)``.
-        number: the field's number in the stored message, in place of the one that is derived from its name. It lets a
-            field be renamed, and it lets a declaration read messages of an existing ``.proto`` file.
+        default: The value of the unset field, which must be the zero value of its type. With a default, type checkers
+            do not require the field in the constructor.
+        default_factory: The equivalent of `default` for a list or a map, as in ``field(default_factory=list)``.
+        number: The protobuf field number, which is otherwise derived from the name. Set it to rename a field, or to
+            read messages of an existing ``.proto`` file.
     """
     return FieldOptions(default, default_factory, number)
 
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from google.protobuf.timestamp_pb2 import Timestamp
 
     class Time:
-        """A field that holds a moment: it takes a `datetime` and gives a `Timestamp`."""
+        """A timestamp field, which accepts a `datetime` and returns a `Timestamp`."""
 
         @overload
         def __get__(self, instance: None, owner: type | None = None) -> Self: ...
@@ -59,9 +59,9 @@ if TYPE_CHECKING:
 else:
 
     class Time:
-        """A field that holds a moment: ``at: Time``.
+        """The type of a timestamp field, as in ``at: Time``.
 
-        The field takes a `datetime`, a ``google.protobuf.Timestamp``, or a string with a time zone such as
+        The field accepts a `datetime`, a ``google.protobuf.Timestamp``, or a string with a time zone such as
         ``"2026-01-31 12:00:00Z"``. It reads as a `Timestamp`, whose ``ToDatetime(UTC)`` returns a `datetime`. A
         `datetime` without a time zone is UTC, as in protobuf.
         """

@@ -1,4 +1,4 @@
-"""Builds a message from plain Python values, a pydantic model or a dataclass. Pure.
+"""Builds a message from plain Python values, a pydantic model or a dataclass.
 
 protobuf's own ``ParseDict`` takes only JSON values, decodes `bytes` as base64, and often omits the field from its
 errors. This module walks the descriptor itself and carries the path of each value.
@@ -57,6 +57,8 @@ def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Builder:
+    """Fills a message recursively, and adds the path of the field to each error."""
+
     ignore_unknown: bool
 
     def fill(self, message: Any, value: Any, path: str, depth: int) -> None:

@@ -1,8 +1,8 @@
-"""`Message`: a class statement that makes a protobuf class.
+"""The `Message` base class, which turns a class statement into a protobuf class.
 
-The metaclass reads the annotations, describes the message to protobuf's default pool, and returns the class that
-protobuf makes of it. That class is no subclass of `Message`, because protobuf's classes have no Python bases.
-`isinstance` and `issubclass` say yes all the same.
+The metaclass reads the annotations, adds a descriptor to protobuf's default pool, and returns the class that protobuf
+generates. That class is not a real subclass of `Message`, because protobuf's classes cannot have Python bases. The
+metaclass makes `isinstance` and `issubclass` accept it anyway.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from ._field_options import field
 from ._type_mapping import MESSAGE
 
 NOTEBOOK = "notebook"
-"""The package of what is declared in no file."""
+"""The default package of classes that are not declared in a file."""
 
 _declared: dict[str, tuple[bytes, type[ProtobufMessage]]] = {}
-"""The classes made, with their descriptions, by full name."""
+"""The serialized descriptor and the class of each declared message, by full name."""
 
 
 class _Declaration(type):
-    """Makes protobuf classes of class statements."""
+    """The metaclass of `Message`. It returns a protobuf class for each class statement."""
 
     def __new__(cls, name: str, bases: tuple[type, ...], body: dict[str, Any], *, package: str | None = None) -> Any:
         if not bases:
@@ -74,7 +74,7 @@ else:
                 room: str
                 celsius: float = 0.0
 
-        The class statement makes a protobuf class, ``climate.Reading`` here. Always give `package`. Without it, the
+        The class statement creates a protobuf class, ``climate.Reading`` here. Always give `package`. Without it, the
         package is the name of the file, so moving the class renames the type. The first use of such a type over NATS
         logs a warning.
         """
@@ -130,7 +130,7 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
         },
     )
     if any(shape.key for shape in draft.shapes.values()):
-        for entry in descriptor.nested_types:  # the protobuf that is written in Python looks for the classes of maps
+        for entry in descriptor.nested_types:  # the pure Python protobuf needs classes for map entries
             GetMessageClass(entry)
     accept_time_strings(made, draft.shapes)
     check_when_parsing(made, nested=any(shape.key or shape.kind.type == MESSAGE for shape in draft.shapes.values()))
@@ -149,9 +149,9 @@ def _described(description: bytes, full_name: str) -> Descriptor:
         try:
             there = pool.FindMessageTypeByName(full_name).file.name
         except KeyError:
-            raise DefinitionError(f"{full_name}: protobuf refuses it: {error}") from None
+            raise DefinitionError(f"{full_name}: protobuf rejected the declaration: {error}") from None
         raise DefinitionError(
-            f"{full_name} is there already, from {there}: import it, or declare the message with another package="
+            f"{full_name} is already defined in {there}. Either import it, or declare the message with another package="
         ) from None
 
 
@@ -166,7 +166,7 @@ def _differs(full_name: str, package: str, before: tuple[bytes, type[ProtobufMes
 
 
 def _package_of(module: str) -> str:
-    """The name of the file that the class stands in: equal whether the file is run or imported."""
+    """Return the default package: the name of the module's file, whether the file is run or imported."""
     file = getattr(sys.modules.get(module), "__file__", None)
     if not file:
         return NOTEBOOK if module == "__main__" else _as_package(module.rpartition(".")[2])
@@ -175,6 +175,6 @@ def _package_of(module: str) -> str:
 
 
 def _as_package(name: str) -> str:
-    """In lower case, with ``_`` for characters that a package's name cannot have."""
+    """Convert a name to lower case, and replace characters that are invalid in a package with ``_``."""
     clean = "".join(letter if letter.isascii() and letter.isalnum() else "_" for letter in name.lower())
     return f"_{clean}" if not clean or clean[0].isdigit() else clean

@@ -1,4 +1,4 @@
-"""Converts one Python value for a scalar field. Every function raises `ValueError` with the cause. Pure."""
+"""Converts one Python value for a scalar field. Every function raises `ValueError` with the cause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads time strings in the forms that people and databases write. Pure.
+"""Reads time strings in the forms that people and databases write.
 
 protobuf accepts only strict RFC 3339, and its error for a missing time zone does not name the cause.
 """

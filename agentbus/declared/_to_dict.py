@@ -1,4 +1,4 @@
-"""Converts a message to plain Python values. Pure."""
+"""Converts a message to plain Python values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an annotation means in protobuf. Pure."""
+"""Maps Python annotations to protobuf field types."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ SUPPORTED = (
 )
 INSTEAD: Mapping[str, str] = {
     "datetime": "write `Time`, from agentbus",
-    "date": "write `str` for a date, or `Time` for a moment",
+    "date": "write `str` for a date, or `Time` for a timestamp",
     "timedelta": "write `float`, and the unit in the name: `wait_s: float`",
     "Decimal": "write `str`, or `int` for the smallest unit",
     "UUID": "write `str`",
     "Path": "write `str`",
     "Any": "write `Struct`, from google.protobuf.struct_pb2, for any JSON object",
-    "dict": "write `dict[str, str]`, say, or `Struct`, from google.protobuf.struct_pb2, for any JSON object",
-    "list": "write `list[str]`, say",
+    "dict": "write `dict[str, str]` or similar, or `Struct` from google.protobuf.struct_pb2, for any JSON object",
+    "list": "write `list[str]` or another typed list",
     "tuple": "write `list[...]`",
     "set": "write `list[...]`",
     "Sequence": "write `list[...]`",
@@ -42,13 +42,13 @@ INSTEAD: Mapping[str, str] = {
 
 @dataclass(slots=True)
 class Kind:
-    """What one value of a field is.
+    """The type of a single value of a field.
 
     Attributes:
-        type: protobuf's.
-        type_name: of a message or an enum, with a leading dot.
-        needs: the file that defines it; empty for the declaration's own.
-        python: the `IntEnum` that values are read as; None for others.
+        type: The protobuf field type.
+        type_name: The full name of a message or enum type, with a leading dot.
+        needs: The file that defines the type, or empty if the declaration itself defines it.
+        python: The `IntEnum` to which values are converted, or None for other types.
     """
 
     type: FieldDescriptorProto.Type.ValueType
@@ -70,7 +70,7 @@ TIMESTAMP = Kind(MESSAGE, f".{Timestamp.DESCRIPTOR.full_name}", Timestamp.DESCRI
 
 @dataclass(slots=True)
 class Shape:
-    """What an annotation says of a field: its kind, and how many values it has."""
+    """The type of a field: its value type, and whether it is optional, a list or a map."""
 
     kind: Kind
     optional: bool = False
@@ -82,7 +82,7 @@ _known: dict[object, Shape] = {
     **{python: Shape(kind) for python, kind in SCALARS.items()},
     **dict.fromkeys((Time, Timestamp), Shape(TIMESTAMP)),
 }
-"""The shapes of annotations that mean the same in every message. Those of built-in types are here as text, too."""
+"""A cache of annotations that mean the same in every message. Built-in types are also listed as strings."""
 for _python, _kind in SCALARS.items():
     _known[_python.__name__] = Shape(_kind)
     _known[f"{_python.__name__} | None"] = Shape(_kind, optional=True)
@@ -90,17 +90,17 @@ for _python, _kind in SCALARS.items():
 
 
 _ITSELF: Any = TypeVar("_ITSELF")
-"""Stands in annotations for the class that is being declared, and is not there yet."""
+"""A placeholder for the class that is being declared, so that its annotations can refer to it."""
 
 
 class Reader:
-    """Reads the annotations of one declaration.
+    """Resolves the annotations of one declaration to field types.
 
     Args:
-        message: the declaration as it grows; enums are added to it.
-        full_name: the message's.
-        frame: where the class is declared: names are looked up there.
-        fields: the names of its fields.
+        message: The descriptor under construction, to which enums are added.
+        full_name: The full name of the message.
+        frame: The frame of the class statement, in which names are resolved.
+        fields: The names of the message's fields.
     """
 
     def __init__(self, message: DescriptorProto, full_name: str, frame: FrameType, fields: Iterable[str]) -> None:
@@ -112,11 +112,11 @@ class Reader:
         self._taken = set(fields)  # names inside the message
 
     def shape(self, annotation: object) -> Shape:
-        """The shape that an annotation says. Raises `DefinitionError`, whose text says what to write instead."""
+        """Return the field type for an annotation. Raises `DefinitionError` if protobuf has no such type."""
         try:
             known = _known.get(annotation)
-        except TypeError:  # it has no hash
-            raise DefinitionError(f"{annotation!r} is a value and no type: write `list[str]`, say") from None
+        except TypeError:  # not hashable
+            raise DefinitionError(f"{annotation!r} is a value, not a type. Use a type such as `list[str]`.") from None
         if known is not None:
             return known
         meant = self._meant(annotation)
@@ -132,14 +132,16 @@ class Reader:
         if origin in (list, dict) and not get_args(annotation):  # typing.List and typing.Dict without types
             annotation, origin = origin, None
         if annotation is ClassVar or origin is ClassVar:
-            raise DefinitionError("a message has fields only: write the constant beside the class")
+            raise DefinitionError("a message can contain only fields. Define the constant outside the class.")
         if origin is Union or origin is types.UnionType:
             inner = [one for one in get_args(annotation) if one is not type(None)]
             if len(inner) > 1 or len(inner) == len(get_args(annotation)):
-                raise DefinitionError("a field has one type: write two fields, `... | None` each")
+                raise DefinitionError(
+                    "a field can have only one type. Declare two fields of type `... | None` instead."
+                )
             shape = self.shape(inner[0])
             if shape.repeated:
-                raise DefinitionError("a list or a map can't be None, it can be empty: leave `| None` out")
+                raise DefinitionError("a list or a map can be empty, but not None. Remove `| None`.")
             return Shape(shape.kind, optional=True)
         if origin is list:
             return Shape(self._kind(get_args(annotation)[0]), repeated=True)
@@ -160,7 +162,7 @@ class Reader:
             there = {} if frame.f_locals is frame.f_globals else frame.f_locals
             self._names = {**there, self._message.name: _ITSELF}
         try:
-            # The text stands in the program's own source, and Python itself would evaluate it: it is never a message's.
+            # The string comes from the program's source code, never from a received message.
             return eval(_compiled(annotation), frame.f_globals, self._names)
         except NameError as error:
             raise DefinitionError(unknown_name(error.name or annotation, self._message.name)) from None
@@ -182,30 +184,33 @@ class Reader:
         elif isinstance(annotation, type) and issubclass(annotation, enum.Enum):
             return self._enum(annotation)
         if get_origin(annotation) in (list, dict):
-            raise DefinitionError("a list or a map holds no other one: declare a message that has the inner one")
+            raise DefinitionError(
+                "lists and maps cannot be nested. Declare a message that contains the inner list or map."
+            )
         if type(None) in get_args(annotation):
-            raise DefinitionError("a list or a map holds no None: leave `| None` out")
+            raise DefinitionError("a list or a map cannot contain None. Remove `| None`.")
         name = _called(cast("object", annotation))
-        instead = INSTEAD.get(name.partition("[")[0].rpartition(".")[2], f"supported are {SUPPORTED}")
-        raise DefinitionError(f"no field has the type {name}: {instead}")
+        instead = INSTEAD.get(name.partition("[")[0].rpartition(".")[2], f"the supported types are {SUPPORTED}")
+        raise DefinitionError(f"a field cannot have the type {name}: {instead}")
 
     def _enum(self, kind: type[enum.Enum]) -> Kind:
-        """An enum is defined inside the message: its values then share no names with those of other messages."""
+        """Define an enum inside the message, so that its member names cannot conflict with other messages."""
         name = kind.__name__
         if not issubclass(kind, enum.IntEnum):
             instead = "`int`" if issubclass(kind, enum.Flag) else f"`class {name}(IntEnum)`"
-            raise DefinitionError(f"{name} is no IntEnum: write {instead}")
+            raise DefinitionError(f"{name} is not an IntEnum. Instead, write {instead}.")
         if kind in self._enums:
             return self._enums[kind]
         members = list(kind.__members__.items())
         if not members or int(members[0][1]) != 0:
             raise DefinitionError(
-                f"{name} has to begin with the value of a field that is not set, which is 0: write `UNKNOWN = 0` first"
+                f"{name} must start with 0, which is the value of an unset field. To fix this, write `UNKNOWN = 0` "
+                "first"
             )
         proto = EnumDescriptorProto(name=name)
         for member, value in members:
             if not -(2**31) <= value < 2**31:
-                raise DefinitionError(f"{name}.{member} takes more than 32 bits: write `int`")
+                raise DefinitionError(f"{name}.{member} needs more than 32 bits. Instead of the enum, write `int`.")
             proto.value.add(name=member, number=int(value))
         if len(set(kind)) < len(members):
             proto.options.allow_alias = True
@@ -216,10 +221,11 @@ class Reader:
         return made
 
     def _scope(self, names: set[str], enum_name: str) -> tuple[DescriptorProto, str]:
-        """Where an enum is defined, and that message's full name.
+        """Return the message in which to define an enum, and the full name of that message.
 
-        Protobuf counts an enum's values among the names of the message around it. An enum that shares a name with a
-        field, or with another enum, gets a message of its own inside: many enums begin with ``UNKNOWN``.
+        Protobuf puts the members of an enum into the namespace of the enclosing message. Conflicts are common, because
+        many enums start with ``UNKNOWN``. An enum that shares a name with a field or another enum therefore gets a
+        nested message of its own.
         """
         if names.isdisjoint(self._taken):
             self._taken |= names

@@ -1,4 +1,4 @@
-"""Finds the agents of a node that have done something, without copying the counters of those that have not."""
+"""Finds the agents of a node whose counters have changed, without copying the counters of idle agents."""
 
 from __future__ import annotations
 
@@ -9,48 +9,53 @@ if TYPE_CHECKING:
     from ._counters import AgentStatistics
 
 AT_ONCE = 1_000
-"""Agents that one look may always take."""
+"""The minimum number of agents that one poll may check."""
 LOOKS = 10
-"""Looks within which a round ends that finds little, however many agents there are."""
+"""The number of polls in which a pass over mostly idle agents completes, however many agents there are."""
 CHANGED = 4
-"""The share of them that one look returns at most is one in `CHANGED`: to copy counters takes longer."""
+"""One poll returns at most one in `CHANGED` of the agents that it may check, because copying counters is slow."""
 
 
 class Counted(Protocol):
     """An agent with counters."""
 
     def events(self) -> int:
-        """The sum of all counts of its messages; another number after each message."""
+        """Return the sum of the agent's message counters, which changes with each message."""
         ...
 
     def statistics(self) -> AgentStatistics:
-        """The counts of this moment."""
+        """Return a snapshot of the agent's counters."""
         ...
 
 
 class Activity:
-    """What has changed since one reader last looked. It looks at all agents in rounds, a part of them in each call, so
-    that a node with many agents is not held up.
+    """Tracks which agents have been active since a reader's last poll.
+
+    Checking all agents at once would block the event loop of a large node, so each poll checks only a slice of them.
 
     Args:
-        agents: the node's, by name; read in each round.
+        agents: The node's agents by name. The mapping is read again for each pass.
     """
 
     def __init__(self, agents: Mapping[str, Counted]) -> None:
         self._agents = agents
-        self._known: dict[str, int | None] = {}  # None: messages waited, so that it is read again
+        self._known: dict[str, int | None] = {}  # None: messages were queued, so read the agent again
         self._round: list[str] = []
         self._looked = self._part = 0
         self._gone: set[str] = set()
 
     @property
     def complete(self) -> bool:
-        """Whether the next look begins a new round."""
+        """Whether the next poll starts a new pass."""
         return self._looked >= len(self._round)
 
     def look(self) -> list[AgentStatistics]:
-        """Looks at the next part of the agents. Returns those that are new, that have counted a message since the last
-        look, or in whose mailboxes messages wait or have waited."""
+        """Check the next slice of agents.
+
+        Returns:
+            The statistics of agents that are new, have counted a message since the last poll, or have or had queued
+            messages.
+        """
         if self.complete:
             self._begin()
         changed: list[AgentStatistics] = []
@@ -70,7 +75,7 @@ class Activity:
         return changed
 
     def take_gone(self) -> set[str]:
-        """The agents that have gone; each is told once."""
+        """Return the agents that were removed since the last call."""
         gone, self._gone = self._gone, set()
         return gone
 

@@ -1,4 +1,4 @@
-"""The counters of nodes, agents and behaviors. Plain values."""
+"""The counters of nodes, agents and behaviors, as plain values."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Counters:
-    """The counts of one behavior since its agent was added; restarts do not reset them.
+    """The counters of one behavior since its agent was added. Restarts do not reset them.
 
     Attributes:
-        received: messages taken into the mailbox.
-        handled: messages whose handler returned.
-        failed: messages whose handler raised.
-        refused: messages whose handler raised an error of agentbus's own, on purpose or passed on.
-        expired: requests whose requester had stopped waiting before, or while, they were handled.
-        dropped: messages that the mailbox had no room for, that their sender's rate refused, or that were left at the
-            stop.
-        malformed: payloads that could not be parsed.
-        dead_lettered: durable events given up.
-        limited: of the dropped, those that their sender may not send, by its rate.
-        busy_s: seconds spent in handlers, their waits included.
-        last_error: the last failure, as text.
-        lost: durable events that the limits of their stream dropped before they were handled, at most.
+        received: Messages that entered the mailbox.
+        handled: Messages whose handler returned.
+        failed: Messages whose handler raised an exception.
+        refused: Messages whose handler raised or propagated an `AgentBusError`.
+        expired: Requests whose caller stopped waiting before or while they were handled.
+        dropped: Messages that did not fit into the mailbox, exceeded their sender's rate limit, or were still queued at
+            shutdown.
+        malformed: Payloads that could not be parsed.
+        dead_lettered: Durable events that became dead letters.
+        limited: The dropped messages that exceeded their sender's rate limit.
+        busy_s: Seconds spent in handlers, including the time that they waited.
+        last_error: The message of the last failure.
+        lost: An upper bound on the durable events that the stream's limits dropped before they were handled.
     """
 
     received: int = 0
@@ -40,16 +40,16 @@ class Counters:
 
     @property
     def errors(self) -> int:
-        """All that was not handled well."""
+        """The number of failed, refused and malformed messages."""
         return self.failed + self.refused + self.malformed
 
     @property
     def events(self) -> int:
-        """The sum of what is counted of messages; another number after each one."""
+        """The sum of the message counters, which changes with each message."""
         return self.received + self.handled + self.failed + self.refused + self.malformed + self.dropped
 
     def copy(self) -> Counters:
-        """The counts of this moment."""
+        """Return a snapshot of the counters."""
         return Counters(
             self.received,
             self.handled,
@@ -68,7 +68,7 @@ class Counters:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStatistics:
-    """One agent's counts. `behaviors` by the method's name; `queued` messages wait in its mailboxes."""
+    """The counters of one agent. `behaviors` is keyed by method name, and `queued` counts messages in its mailboxes."""
 
     name: str
     state: str
@@ -79,17 +79,17 @@ class AgentStatistics:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatistics:
-    """One node's counts.
+    """The counters of one node.
 
     Attributes:
-        frames_sent, frames_received, messages_sent, malformed, lost: see `bus.BusCounters`.
-        unconfirmed: live messages that were sent just before the link to the broker was lost, and may not have reached
-            it; at most so many did not.
-        unhandled: messages that came for an agent without a behavior for their type, and messages that this node sent
-            to an agent that is not there.
-        coalesced: messages that came to a queue group several to a frame, and were shared among its members here.
-        open_calls: requests that wait for an answer now.
-        agents: by name.
+        frames_sent, frames_received, messages_sent, malformed, lost: See `BusCounters`.
+        unconfirmed: An upper bound on the live messages that did not reach the broker because the connection was lost
+            just after they were sent.
+        unhandled: Messages for an agent that has no behavior for their type, and messages that this node sent to an
+            agent that does not exist.
+        coalesced: Messages that reached a queue group in a shared frame, and were distributed among its local members.
+        open_calls: Requests that are waiting for a reply.
+        agents: The counters of each agent, by name.
     """
 
     name: str

@@ -1,15 +1,15 @@
-"""Logs: structlog set up for programs. Called by the ``agentbus`` command and by `agentbus.run`, by nothing else.
+"""Configures structlog for programs. Within agentbus, only the ``agentbus`` command and `agentbus.run` call it.
 
-A library leaves logging to the program that uses it: nothing here runs on import, and a program that has called
-`structlog.configure` itself, or has given Python's root logger handlers, keeps what it has set up.
+A library should leave logging to the program. Nothing here runs on import, and a program that has called
+`structlog.configure` or added handlers to Python's root logger keeps its configuration.
 
-Where: standard error, so that standard output stays data, for ``agentbus tap | jq`` say. Form: coloured lines when
-standard output and standard error are terminals, else one JSON object a line. Standard output decides as well, since a
-program whose output is not a terminal runs under something that collects it; standard error decides as well, since
-``2> log`` should hold no escape codes.
+Logs go to standard error, so that standard output can carry data, as in ``agentbus tap | jq``. They are coloured lines
+if both streams are terminals, and JSON lines otherwise. Standard output matters because a program whose output is
+redirected usually runs under a log collector. Standard error matters because ``2> log`` should not contain escape
+codes.
 
-Invariant: the keys are the same in both forms and everywhere, in this order when they are there: `KEYS`. Messages
-of Python's `logging`, such as the warnings of asyncio, have them, too.
+Both formats use the same keys, in the order of `KEYS`. This includes records of Python's `logging`, such as the
+warnings of asyncio.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger
 
 KEYS = ("timestamp", "level", "event", "logger", "realm", "node", "agent", "behavior", "message_id")
-"""The keys that have one meaning everywhere; others follow them."""
+"""The keys that have the same meaning in every log event. Other keys come after them."""
 LEVELS = ("debug", "info", "warning", "error", "critical")
 DEFAULT_LEVEL = "info"
 
@@ -37,20 +37,21 @@ _HANDLER = "agentbus"
 
 
 def configure(level: str = DEFAULT_LEVEL, json: bool | None = None) -> bool:
-    """Sets up structlog, and Python's `logging` to join it; a second call changes level and form.
+    """Configure structlog, and route Python's `logging` through it. A later call changes the level and the format.
 
     Args:
-        level: the lowest to show: one of `LEVELS`.
-        json: True for JSON lines, False for coloured ones; None: as the module says.
+        level: The minimum log level: ``debug``, ``info``, ``warning``, ``error`` or ``critical``.
+        json: True for JSON lines, or False for coloured lines. By default, lines are coloured if standard output and
+            standard error are both terminals.
 
     Returns:
-        Whether logs are shown as asked: False when the program had configured structlog or `logging` itself.
+        True if the settings were applied, or False if the program had already configured structlog or `logging`.
 
     Raises:
-        ConfigurationError: no such level.
+        ConfigurationError: The level is unknown.
     """
     if level not in LEVELS:
-        raise ConfigurationError(f"{level!r} is no log level: use one of {', '.join(LEVELS)}")
+        raise ConfigurationError(f"{level!r} is not a log level. Use one of {', '.join(LEVELS)}.")
     threshold = logging.getLevelNamesMapping()[level.upper()]
     if json is None:
         json = not (_is_terminal(sys.stdout) and _is_terminal(sys.stderr))
@@ -70,16 +71,16 @@ def configure(level: str = DEFAULT_LEVEL, json: bool | None = None) -> bool:
 
 
 class StandardError:
-    """Writes finished lines to the present standard error.
+    """A structlog logger that writes rendered lines to the current standard error.
 
-    A line that can't be written is lost: an agent does not fail because its log has no reader.
+    Write errors are ignored, so that an agent does not fail because its log has no reader.
     """
 
     def __init__(self, name: str = "agentbus", *_: object) -> None:
         self.name = name
 
     def msg(self, text: str) -> None:
-        """Writes one line."""
+        """Write one line."""
         with contextlib.suppress(OSError, ValueError, AttributeError):
             sys.stderr.write(text + "\n")
             sys.stderr.flush()
@@ -99,7 +100,7 @@ def _renderers(json: bool) -> Sequence[Processor]:
     if json:
         renderer = structlog.processors.JSONRenderer(json_text, ensure_ascii=True)
         return (structlog.processors.format_exc_info, in_order, renderer)
-    # Plain tracebacks: the pretty ones show local variables, and with them secrets.
+    # Use plain tracebacks, because pretty tracebacks show local variables, which may contain secrets.
     console = structlog.dev.ConsoleRenderer(sort_keys=False, exception_formatter=structlog.dev.plain_traceback)
     return (structlog.processors.format_exc_info, _escape, in_order, console)
 
@@ -116,13 +117,13 @@ def _escaped(value: object) -> object:
 
 
 def in_order(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """The processor that puts `KEYS` first."""
+    """Put `KEYS` first. This is a structlog processor."""
     first: dict[str, Any] = {key: event[key] for key in KEYS if key in event}
     return {**first, **event}
 
 
 def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
-    """Has Python's `logging` shown in the same form; false when the program has given it handlers."""
+    """Render records of Python's `logging` in the same format. Return False if the program has its own handlers."""
     root = logging.getLogger()
     ours = [handler for handler in root.handlers if handler.name == _HANDLER]
     if len(root.handlers) > len(ours):
@@ -143,6 +144,8 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
 
 
 class _Handler(logging.Handler):
+    """Writes records of Python's `logging` to the current standard error."""
+
     def emit(self, record: logging.LogRecord) -> None:
         StandardError(record.name).msg(self.format(record))
 

@@ -1,7 +1,7 @@
-"""Loggers of agentbus's own: through structlog where the program has set that up, and else through Python's `logging`.
+"""The loggers of agentbus, which use structlog if the program has configured it, and Python's `logging` otherwise.
 
-Which of the two is decided for each event, so a logger may be older than the program's configuration. structlog is not
-imported for that: it brings rich along, and takes as long to import as agentbus.
+The choice is made for each event, so a logger may be created before the program configures logging. This module avoids
+importing structlog, which loads rich and takes as long to import as agentbus.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ _LEVELS = {
     "critical": logging.CRITICAL,
     "fatal": logging.CRITICAL,
 }
-"""The methods of a logger of structlog that log an event."""
+"""The level of each logging method of a structlog logger."""
 
 
 def get_logger(name: str, **bound: object) -> FilteringBoundLogger:
-    """A logger of that name, to which some values are bound."""
+    """Return a named logger with the given values bound to it."""
     if structlog := _configured():
         return structlog.get_logger(name).bind(**bound)
     return cast("FilteringBoundLogger", _Logger(name, bound))
 
 
 def used_structlog() -> Any:
-    """structlog, if the program has imported it; else None."""
+    """Return the structlog module if the program has imported it, and None otherwise."""
     if "structlog" not in sys.modules:
         return None
     import structlog
@@ -49,13 +49,13 @@ def used_structlog() -> Any:
 
 
 def _configured() -> Any:
-    """structlog, if the program has set it up; else None."""
+    """Return the structlog module if the program has configured it, and None otherwise."""
     structlog = used_structlog()
     return structlog if structlog is not None and structlog.is_configured() else None
 
 
 class _Logger:
-    """Has the methods of `structlog.typing.FilteringBoundLogger`."""
+    """A `structlog.typing.FilteringBoundLogger` that falls back to `logging` until structlog is configured."""
 
     __slots__ = ("_context", "_name")
 
@@ -70,7 +70,7 @@ class _Logger:
         return _Logger(self._name, values)
 
     def unbind(self, *keys: str) -> _Logger:
-        """Raises `KeyError` for a value that is not bound."""
+        """Remove bound values. Raises `KeyError` if a key is not bound."""
         if missing := [key for key in keys if key not in self._context]:
             raise KeyError(missing[0])
         return self.try_unbind(*keys)
@@ -82,11 +82,11 @@ class _Logger:
         return logging.NOTSET if _configured() else logging.getLogger(self._name).getEffectiveLevel()
 
     def is_enabled_for(self, level: int) -> bool:
-        """Whether an event of that level would be seen."""
+        """Whether an event of this level would be logged."""
         return _configured() is not None or logging.getLogger(self._name).isEnabledFor(level)
 
     def __getattr__(self, method: str) -> Any:
-        """A method that logs an event: ``info`` say, or ``ainfo`` to await."""
+        """Return a logging method such as ``info``, or its awaitable form such as ``ainfo``."""
         if method.removeprefix("a") not in _LEVELS and method not in ("log", "alog"):
             raise AttributeError(f"a logger has no attribute {method!r}")
         if structlog := _configured():
@@ -102,7 +102,7 @@ class _Logger:
         log(*event, **values)
 
     def _log(self, level: int, event: object = "", /, *args: Any, **values: Any) -> None:
-        """Logs the event by Python's `logging`, its values behind it."""
+        """Log the event with Python's `logging`, followed by its values."""
         logger = logging.getLogger(self._name)
         if not logger.isEnabledFor(level):
             return
@@ -129,7 +129,7 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
 
 
 def _filled(event: str, args: tuple[Any, ...]) -> str:
-    """The event with its arguments in place of ``%s`` and the like."""
+    """Apply ``%`` formatting to the event."""
     if not args:
         return event
     return event % (args[0] if len(args) == 1 and isinstance(args[0], Mapping) else args)

@@ -1,4 +1,4 @@
-"""Reports of repeated events: at most one a second, with the number of events since the last one. Bounded."""
+"""Limits the logging of repeated events to one line per second, with a count of the events since the last line."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from collections import OrderedDict
 
 EVERY_S = 1.0
 REMEMBER = 4096
-"""Kinds of report that are told apart; the one unused for longest is forgotten."""
+"""The maximum number of tracked keys. The least recently used key is evicted."""
 
 Key = tuple[str, str, str]
 
 
 class Reports:
-    """Counts what happens and says when to report it.
+    """Counts repeated events, and decides when to log them.
 
     Args:
-        loop: the event loop, which gives the time.
+        loop: The event loop, which provides the clock.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -24,7 +24,10 @@ class Reports:
         self._last: OrderedDict[Key, tuple[float, int]] = OrderedDict()
 
     def due(self, key: Key, count: int = 1, *, always: bool = False) -> int:
-        """How many to report now: those since the last report, `count` among them; 0 for not yet, unless `always`."""
+        """Add `count` events, and return the number to log now.
+
+        The result is the total since the last report. It is 0 if that report was too recent, unless `always` is set.
+        """
         now = self._loop.time()
         last, held = self._last.pop(key, (float("-inf"), 0))
         held += count
@@ -35,7 +38,7 @@ class Reports:
         return held if ready else 0
 
     def once(self, key: Key) -> bool:
-        """Whether this is the first time."""
+        """Return True only for the first call with this key."""
         first = key not in self._last
         self._last[key] = (float("inf"), 0)
         return first

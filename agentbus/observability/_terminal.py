@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import sys
 
-TYPE_CHECKING = False  # see `agentbus`
+TYPE_CHECKING = False  # avoids the slow import of `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any

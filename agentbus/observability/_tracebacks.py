@@ -10,9 +10,12 @@ from ._terminal import printable_lines
 
 
 def traced(error: BaseException | None) -> dict[str, Any]:
-    """The values that are logged with an error: the exception, for the program's own processors, or its traceback as
-    text if structlog's console would print it. By default that prints the local variables of each frame, and secrets
-    with them, and holds the event loop up for 0.3 s, in a long file for seconds."""
+    """Return the log fields that carry an error's traceback.
+
+    The program's own processors get the exception object. structlog's console renderer gets a formatted string instead.
+    By default, that renderer prints local variables, which may contain secrets, and it blocks the event loop for 0.3 s,
+    or for seconds if a source file is long.
+    """
     if error is None:
         return {}
     structlog = used_structlog()

@@ -1,12 +1,12 @@
-"""The testing kit: agents without a broker, in virtual time, and the transports' conformance checks. Public.
+"""Tools for testing agents without a broker and in virtual time, and for testing transports.
 
-* `Simulation`: nodes, a network with faults, virtual time; docs/guides/testing.md
-* errors: `SimulationFailed` and its subclasses, `NotSimulated`
-* the log of events: `EventLog`, `Event`
-* `Cluster`: real nats-servers that can be killed and started again; `RealmCluster`: those of a realm of identities
-* `check_transport`: checks a transport of your own against the guarantees of `agentbus.transport`
+* `Simulation` runs nodes on a faulty network in virtual time. See docs/guides/testing.md.
+* `SimulationFailed`, its subclasses and `NotSimulated` are the errors of a simulation.
+* `EventLog` and `Event` record what happened in a simulation.
+* `Cluster` runs real nats-servers that can be killed and restarted. `RealmCluster` does so for a secure realm.
+* `check_transport` tests your own transport against the guarantees of `agentbus.transport`.
 
-Names are imported when they are first used.
+Names are imported on first use.
 """
 
 from __future__ import annotations

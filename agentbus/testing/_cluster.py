@@ -1,8 +1,8 @@
-"""A cluster of real nats-servers with JetStream on loopback, whose servers can be killed and started again.
+"""A JetStream cluster of real nats-servers on loopback, whose servers can be killed and restarted.
 
-For tests, benchmarks and demonstrations with failing brokers. Invariants: every server has its own client port and
-store, and keeps them across restarts; clients and servers need passwords, which are new for each cluster; no server
-outlives the process that started it (on Linux) or `stop`.
+It is meant for tests, benchmarks and demos with failing brokers. Each server keeps its own client port and store across
+restarts. Clients and routes need passwords, which are generated for each cluster. No server outlives `stop` or, on
+Linux, the process that started it.
 
 Reference: https://docs.nats.io/running-a-nats-service/configuration/clustering/jetstream_clustering
 """
@@ -30,24 +30,24 @@ from ..transports.embedded._server_binary import find_server
 from ..transports.embedded._server_guardian import die_with_parent
 
 POLL_S = 0.02
-"""Seconds between two checks whether a server answers."""
+"""Seconds between two checks of whether a server responds."""
 ASK_S = 1.0
-"""Seconds that one question to JetStream may take."""
+"""The timeout of one JetStream request, in seconds."""
 _HOST = "127.0.0.1"
 _IN_USE = 10058
-"""JetStream's number for: there is a stream of this name, with other settings."""
+"""JetStream's error code for a stream name that is already used with other settings."""
 
 
 class Cluster:
-    """Some nats-servers that are one broker. An async context manager: starts them, and stops them at the end.
+    """Several nats-servers that form one broker. Use it as an async context manager to start and stop them.
 
     Args:
-        servers: how many. Three survive the loss of one; one is a plain server without clustering.
-        folder: where configuration, logs and stores lie. Default: a temporary folder, removed at the end.
-        settings: further settings of each server, such as ``{"max_payload": 65536}``.
+        servers: The number of servers. Three servers survive the loss of one. A single server runs without clustering.
+        folder: The folder for configurations, logs and stores. By default, a temporary folder is created and removed.
+        settings: Additional settings for each server, such as ``{"max_payload": 65536}``.
     """
 
-    _probe = ("cluster-probe", "cluster-probe")  # the stream, and its subject, that tells whether servers agree
+    _probe = ("cluster-probe", "cluster-probe")  # the name and subject of the stream that tests for a quorum
 
     def __init__(
         self, servers: int = 3, *, folder: Path | None = None, settings: Mapping[str, Any] | None = None
@@ -79,23 +79,23 @@ class Cluster:
 
     @property
     def url(self) -> str:
-        """The URL for a `Node` or a transport: all servers, joined by commas, with their credentials."""
+        """The URL for a `Node` or a transport. It lists all servers with their credentials."""
         return ",".join(self.url_of(index) for index in range(len(self)))
 
     def url_of(self, index: int) -> str:
-        """One server's URL, with credentials."""
+        """Return the URL of one server, with credentials."""
         return f"nats://agentbus:{self._password}@{_HOST}:{self._ports[index]}"
 
     @property
     def running(self) -> tuple[int, ...]:
-        """The servers that have been started and not killed."""
+        """The indexes of the servers that have been started and not killed."""
         return tuple(sorted(self._processes))
 
     async def start(self, *, timeout_s: float = 20.0) -> None:
-        """Starts all servers that do not run; returns when a stream with a copy on each of them can be made.
+        """Start all stopped servers, and wait until a stream with a replica on each server can be created.
 
         Raises:
-            ServerFailed: they did not answer, or did not agree, in time. The text has the end of a log.
+            ServerFailed: The cluster was not ready in time. The message contains the end of a server's log.
         """
         try:
             async with asyncio.timeout(timeout_s):
@@ -109,15 +109,17 @@ class Cluster:
             raise ServerFailed(f"the cluster was not ready within {timeout_s:g} s; {self._log_tail(0)}") from None
 
     def kill(self, index: int) -> None:
-        """Ends one server at once (SIGKILL); its store stays. Does nothing if it does not run."""
+        """Kill one server with SIGKILL, and keep its store. This does nothing if the server is not running."""
         process = self._processes.pop(index, None)
         if process is not None:
             process.kill()
             process.wait()
 
     async def restart(self, index: int, *, timeout_s: float = 20.0) -> None:
-        """Starts one server again, with its port and its store, killing it first if it runs; returns when it answers.
-        It then catches up by itself. Raises `ServerFailed`."""
+        """Start one server with its previous port and store, and wait until it responds.
+
+        A running server is killed first. The server then catches up in the background. Raises `ServerFailed`.
+        """
         self.kill(index)
         try:
             async with asyncio.timeout(timeout_s):
@@ -127,15 +129,15 @@ class Cluster:
             raise ServerFailed(f"server {index} is not up within {timeout_s:g} s; {self._log_tail(index)}") from None
 
     def freeze(self, index: int) -> None:
-        """Stops one server in its tracks (SIGSTOP): its connections stay and nothing answers."""
+        """Pause one server with SIGSTOP. Its connections stay open, but it does not respond."""
         self._processes[index].send_signal(signal.SIGSTOP)
 
     def thaw(self, index: int) -> None:
-        """Lets a frozen server go on."""
+        """Resume a frozen server."""
         self._processes[index].send_signal(signal.SIGCONT)
 
     async def leader(self, stream: str, *, timeout_s: float = 10.0) -> int:
-        """The index of the server that leads a stream. Raises `ServerFailed`: no such stream, or no leader in time."""
+        """Return the index of a stream's leader. Raises `ServerFailed` if no leader is found in time."""
         why = "no server runs"
         names = {self._name(index): index for index in range(len(self))}
         with contextlib.suppress(TimeoutError):
@@ -152,7 +154,7 @@ class Cluster:
         raise ServerFailed(f"the leader of stream {stream} is not known within {timeout_s:g} s: {why}")
 
     async def stop(self) -> None:
-        """Ends all servers, and removes a temporary folder."""
+        """Kill all servers, and remove the folder if it is temporary."""
         for process in self._processes.values():
             process.send_signal(signal.SIGCONT)
             process.kill()
@@ -162,17 +164,17 @@ class Cluster:
         if self._own_folder:
             await asyncio.to_thread(shutil.rmtree, self._folder, ignore_errors=True)
 
-    # Inside.
+    # Internals.
 
     def _name(self, index: int) -> str:
         return f"server-{index}"
 
     def _home(self, index: int) -> Path:
-        """Where a server is started, and finds its ``server.conf``."""
+        """Return the working folder of a server, which contains its ``server.conf``."""
         return self._folder / self._name(index)
 
     def _furnish(self, index: int) -> None:
-        """Writes a server's configuration."""
+        """Write a server's configuration."""
         folder = self._home(index)
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "server.conf"
@@ -191,7 +193,7 @@ class Cluster:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,  # a Ctrl-C is for the program, not for its brokers
-                preexec_fn=partial(die_with_parent, os.getpid()),  # noqa: PLW1509 - whoever has threads starts it first
+                preexec_fn=partial(die_with_parent, os.getpid()),  # noqa: PLW1509 - start the cluster before threads
             )
 
     def _config(self, index: int, folder: Path) -> str:
@@ -215,7 +217,7 @@ class Cluster:
         return json.dumps(settings, indent=2)
 
     async def _answers(self, index: int) -> None:
-        """Returns when the server takes connections; starts it again if it ended before it did."""
+        """Wait until the server accepts connections, and relaunch it if it exits first."""
         while True:
             if self._processes[index].poll() is not None:
                 self._launch(index)  # another program may have held the port for a moment
@@ -226,17 +228,17 @@ class Cluster:
             await asyncio.sleep(5 * POLL_S)
 
     async def _agree(self) -> None:
-        """Makes, and deletes, a stream with a copy on each server."""
+        """Wait for a quorum, by creating and deleting a stream with a replica on each server."""
         name, subject = self._probe
         probe = {"name": name, "subjects": [subject], "storage": "memory", "num_replicas": min(len(self), 5)}
         while error := (await self._asked(0, f"STREAM.CREATE.{name}", probe)).get("error"):
             if error.get("err_code") == _IN_USE:
-                return  # it has been there before, and is not this one's to delete
+                return  # the stream already existed, so it must not be deleted
             await asyncio.sleep(5 * POLL_S)
         await self._asked(0, f"STREAM.DELETE.{name}", {})
 
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
-        """The answer of JetStream through one server; with an ``error`` if there is none."""
+        """Call the JetStream API through one server. If there is no reply, the result has an ``error``."""
         try:
             async with asyncio.timeout(ASK_S):
                 return await _ask(self._ports[index], self._password, f"$JS.API.{call}", json.dumps(request).encode())
@@ -250,7 +252,7 @@ class Cluster:
 
 
 async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str, Any]:
-    """One question on a connection of its own, so that it is this server that answers or passes it on."""
+    """Send one request on a new connection, so that it goes through this particular server."""
     reader, writer = await asyncio.open_connection(_HOST, port)
     try:
         await reader.readline()
@@ -269,12 +271,12 @@ async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str,
 
 
 def free_ports(number: int) -> list[int]:
-    """Free loopback ports, all different. For a minute, Linux gives them to nobody else who asks for any free port."""
+    """Return distinct free loopback ports. For a minute, Linux does not assign them to other programs."""
     return [_reserved_port() for _ in range(number)]
 
 
 def _reserved_port() -> int:
-    """A port with a closed connection in the state TIME_WAIT. Servers can listen there: they set ``SO_REUSEADDR``."""
+    """Reserve a port by leaving a connection in TIME_WAIT. Servers can still bind it, with ``SO_REUSEADDR``."""
     with socket.create_server((_HOST, 0)) as listener, socket.create_connection(listener.getsockname()):
-        listener.accept()[0].close()  # the side that closes first keeps that state
+        listener.accept()[0].close()  # the side that closes first enters TIME_WAIT
         return int(listener.getsockname()[1])

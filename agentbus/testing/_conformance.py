@@ -1,14 +1,16 @@
-"""The conformance kit: checks any `Transport` against the guarantees of `agentbus.transport`.
+"""The conformance kit, which tests any `Transport` against the guarantees of `agentbus.transport`.
 
-A third party's transport passes the same checks as NATS and the in-memory one::
+A third-party transport can run the same checks as the NATS and in-memory transports::
 
     @pytest.mark.parametrize("check", CHECKS, ids=str)
     async def test_conformance(check: Check) -> None:
         await check.run(my_factory)
 
-or, all at once, ``await check_transport(my_factory)``. A broken promise is an `AssertionError` that names it. Every
-check uses subjects and streams of its own, so it can run beside others on one broker, and every wait has a deadline.
-The streams, of at most 1 MiB each, are left behind: use a broker made for tests.
+``await check_transport(my_factory)`` runs all checks at once. A violated guarantee raises an `AssertionError` that
+names it. Each check uses its own subjects and streams, so checks can share a broker, and every wait has a deadline. The
+streams, of at most 1 MiB each, are not deleted, so use a broker that is meant for tests.
+
+This module also contains the checks of live messages and consumers during a broker outage.
 """
 
 from __future__ import annotations
@@ -39,16 +41,16 @@ async def check_transport(
     checks: Sequence[Check] | None = None,
     patience_s: float = 5.0,
 ) -> None:
-    """Runs the checks one after the other on connections that `factory` makes.
+    """Run conformance checks, one after another, on connections from `factory`.
 
     Args:
-        factory: makes one more connected transport to one broker; the kit closes it.
-        broker: stops and starts that broker. With it the `OUTAGE_CHECKS` run too.
-        checks: which to run. Default: `CHECKS`, and `OUTAGE_CHECKS` with a `broker`.
-        patience_s: seconds to wait for one thing that must come.
+        factory: Returns a new connected transport to the same broker. The kit closes each transport.
+        broker: Stops and starts that broker. If it is given, `OUTAGE_CHECKS` run too.
+        checks: The checks to run. The default is `CHECKS`, plus `OUTAGE_CHECKS` if `broker` is given.
+        patience_s: Seconds to wait for each expected event.
 
     Raises:
-        AssertionError: a promise is broken; the text has the check's name, the promise and what happened.
+        AssertionError: A guarantee is violated. The message names the check and the guarantee, and says what happened.
     """
     if checks is None:
         checks = CHECKS if broker is None else (*CHECKS, *OUTAGE_CHECKS)

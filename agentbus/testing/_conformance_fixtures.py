@@ -1,7 +1,7 @@
-"""The ground that a conformance check stands on: connections, subjects of its own, and waits that end.
+"""The fixtures of conformance checks: connections, isolated subjects, message collectors and bounded waits.
 
-Invariants: each `Ground` has a realm that no other has, so checks share a broker and never meet; every connection it
-opened is closed at its end; every wait has a deadline in seconds of the running loop, so a virtual-time loop serves.
+Each `Ground` has a unique realm, so checks can share a broker without interfering. It closes every connection that it
+opened. Deadlines use the time of the running event loop, so checks also work in virtual time.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from ..transports._interface import (
 
 ItemT = TypeVar("ItemT")
 POLL_S = 0.02
-"""Seconds between two looks at a condition that has no event of its own."""
+"""Seconds between two polls of a condition that has no event."""
 
 
 class BrokerControl(Protocol):
-    """Stops and starts the broker that the factory's connections lead to, durable streams kept."""
+    """Stops and starts the broker under test. Its streams must survive the restart."""
 
     async def stop(self) -> None: ...
     async def start(self) -> None: ...
@@ -49,7 +49,7 @@ class Message:
 
 
 class Collected(Generic[ItemT]):
-    """What came, in order. A check waits for a number of items, never for a time."""
+    """Collects items in order, so that a check can wait for a number of items instead of sleeping."""
 
     def __init__(self, patience_s: float) -> None:
         self.items: list[ItemT] = []
@@ -63,8 +63,10 @@ class Collected(Generic[ItemT]):
             self._reached.set()
 
     async def wait(self, number: int, what: str, *, within_s: float = 0.0) -> Sequence[ItemT]:
-        """Returns all items when there are `number`. Raises `AssertionError` after `within_s`, by default the kit's
-        patience."""
+        """Wait for `number` items, and return all items.
+
+        Raises `AssertionError` after `within_s`, which defaults to the kit's `patience_s`.
+        """
         self._awaited = number
         self._reached.clear()
         if len(self.items) < number:
@@ -77,7 +79,7 @@ class Collected(Generic[ItemT]):
 
 
 class Inbox(Collected[Message]):
-    """A receiver of live messages that keeps them."""
+    """A receiver that collects live messages."""
 
     def __call__(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         self.add(Message(subject, body, reply, headers))
@@ -92,7 +94,7 @@ class Inbox(Collected[Message]):
 
 
 class Worker(Collected[Job]):
-    """A receiver of jobs that keeps them, and settles each as `settle` says."""
+    """A receiver that collects jobs, and passes each job to `settle`."""
 
     def __init__(self, patience_s: float, settle: Callable[[Job], None] | None = None) -> None:
         super().__init__(patience_s)
@@ -104,11 +106,11 @@ class Worker(Collected[Job]):
             self._settle(job)
 
     def settle_next_with(self, settle: Callable[[Job], None]) -> None:
-        """Settles those to come."""
+        """Use `settle` for future jobs."""
         self._settle = settle
 
     def settle_with(self, settle: Callable[[Job], None]) -> None:
-        """Settles those that came, and those to come."""
+        """Use `settle` for the collected jobs and for future jobs."""
         self.settle_next_with(settle)
         for job in list(self.items):
             settle(job)
@@ -119,7 +121,7 @@ class Worker(Collected[Job]):
 
 
 class Ground:
-    """Where one check runs. An async context manager: closes its connections and consumptions."""
+    """The resources of one running check. As an async context manager, it closes its connections and consumers."""
 
     def __init__(
         self, factory: TransportFactory, *, patience_s: float = 5.0, broker: BrokerControl | None = None
@@ -144,13 +146,13 @@ class Ground:
 
     @property
     def broker(self) -> BrokerControl:
-        """The broker's switch. Raises `AssertionError` when the kit was given none."""
+        """The control of the broker. Raises `AssertionError` if the kit was not given one."""
         require(self._broker is not None, "this check needs broker=, to stop and start it")
         assert self._broker is not None
         return self._broker
 
     async def link(self) -> Transport:
-        """One more connection."""
+        """Open another connection."""
         async with asyncio.timeout(self.patience_s):
             link = await self._factory()
         self._links.append(link)
@@ -158,7 +160,7 @@ class Ground:
         return link
 
     def subject(self, *tokens: str) -> str:
-        """A subject or pattern in this ground's realm."""
+        """Build a subject or pattern in this check's realm."""
         return ".".join((self.realm, *tokens))
 
     def inbox(self) -> Inbox:
@@ -168,26 +170,28 @@ class Ground:
         return Worker(self.patience_s, settle)
 
     async def listen(self, link: Transport, subject: str, receiver: Receiver, queue: str = "") -> Subscription:
-        """Subscribes, and returns when the broker knows."""
+        """Subscribe, and wait until the broker has registered the subscription."""
         subscription = link.subscribe(subject, receiver, queue)
         await link.flush(timeout_s=self.patience_s)
         return subscription
 
     async def settle(self, *links: Transport) -> None:
-        """Returns when all that `links` sent has been received by those of them that it was meant for: each has
-        flushed what it sent, then what it gets."""
+        """Wait until the connections have received all messages that they sent to one another.
+
+        The first round of flushes covers sending, and the second round covers receiving.
+        """
         for _ in range(2):
             for link in links:
                 await link.flush(timeout_s=self.patience_s)
 
     async def stream(self, link: Transport, label: str = "log", **limits: float) -> StreamSpec:
-        """A small stream of the subjects below `label`."""
+        """Create a small stream for the subjects under `label`."""
         spec = self.stream_spec(label, **limits)
         await link.ensure_stream(spec, timeout_s=self.patience_s)
         return spec
 
     def stream_spec(self, label: str = "log", **limits: float) -> StreamSpec:
-        """The specification of a small stream: 1 MiB unless `limits` say otherwise."""
+        """Return the spec of a small stream, which holds 1 MiB unless `limits` say otherwise."""
         given: dict[str, float] = {"max_bytes": 1 << 20, **limits}
         return StreamSpec(
             name=f"{self.realm}-{label}",
@@ -201,15 +205,15 @@ class Ground:
         )
 
     def running(self, consumption: Consumption) -> Consumption:
-        """Takes over the end of a consumption."""
+        """Register a consumer to be stopped at the end of the check."""
         self._consumptions.append(consumption)
         return consumption
 
     async def until(self, condition: Callable[[], bool], what: str, *, within_s: float = 0.0) -> None:
-        """Returns when `condition` holds. Raises `AssertionError` when it does not in time."""
+        """Wait until `condition` is true. Raises `AssertionError` on a timeout."""
         try:
             async with asyncio.timeout(within_s or self.patience_s):
-                while not condition():  # noqa: ASYNC110 - a condition of someone else's object has no event
+                while not condition():  # noqa: ASYNC110 - the condition has no event to wait for
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise AssertionError(what) from None
@@ -217,13 +221,13 @@ class Ground:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """One promise and the code that tries it.
+    """One guarantee of a transport, and the code that tests it.
 
     Attributes:
-        name: for lists and test identifiers.
-        promise: what must hold, in words.
-        deadline_s: seconds for the whole check.
-        body: the code.
+        name: The name for listings and test ids.
+        promise: A description of the guarantee.
+        deadline_s: The timeout of the whole check, in seconds.
+        body: The coroutine function that performs the check.
     """
 
     name: str
@@ -237,7 +241,7 @@ class Check:
     async def run(
         self, factory: TransportFactory, *, patience_s: float = 5.0, broker: BrokerControl | None = None
     ) -> None:
-        """Tries the promise on connections made by `factory`. Raises `AssertionError` naming it when it is broken."""
+        """Run the check on connections from `factory`. Raises `AssertionError` if the guarantee is violated."""
         try:
             async with (
                 asyncio.timeout(self.deadline_s),
@@ -252,7 +256,7 @@ class Check:
 
 
 def promise(text: str, *, deadline_s: float = 10.0) -> Callable[[Callable[[Ground], Awaitable[None]]], Check]:
-    """Makes a `Check` of a coroutine function; its name, with dashes, is the check's."""
+    """Turn a coroutine function into a `Check`, whose name is the function's name with dashes."""
 
     def make(body: Callable[[Ground], Awaitable[None]]) -> Check:
         name = getattr(body, "__name__", "check").replace("_", "-")
@@ -262,35 +266,35 @@ def promise(text: str, *, deadline_s: float = 10.0) -> Callable[[Callable[[Groun
 
 
 def require(kept: bool, detail: str) -> None:
-    """Raises `AssertionError`, also under ``python -O``, unless `kept`."""
+    """Raise `AssertionError` unless `kept` is true. Unlike ``assert``, this also works under ``python -O``."""
     if not kept:
         raise AssertionError(detail)
 
 
 def refused(call: Callable[[], object], error: type[AgentBusError], what: str) -> None:
-    """Requires that `call` raises `error`."""
+    """Require that `call` raises `error`."""
     try:
         call()
     except error:
         return
     except AgentBusError as other:
-        raise AssertionError(f"{what}: {type(other).__name__} came in place of {error.__name__}") from other
+        raise AssertionError(f"{what}: {type(other).__name__} was raised instead of {error.__name__}") from other
     raise AssertionError(f"{what}: no {error.__name__}")
 
 
 async def refused_async(call: Awaitable[object], error: type[AgentBusError], what: str) -> str:
-    """Requires that awaiting `call` raises `error`; returns its text."""
+    """Require that awaiting `call` raises `error`, and return the error's message."""
     try:
         await call
     except error as expected:
         return str(expected)
     except AgentBusError as other:
-        raise AssertionError(f"{what}: {type(other).__name__} came in place of {error.__name__}") from other
+        raise AssertionError(f"{what}: {type(other).__name__} was raised instead of {error.__name__}") from other
     raise AssertionError(f"{what}: no {error.__name__}")
 
 
 async def send_paced(link: Transport, subject: str, bodies: Sequence[bytes], *, patience_s: float) -> None:
-    """Sends all, waiting whenever the link is congested."""
+    """Send all bodies, and wait whenever the transport is congested."""
     for number, body in enumerate(bodies):
         if link.congested:
             await link.writable(timeout_s=patience_s)
@@ -300,12 +304,12 @@ async def send_paced(link: Transport, subject: str, bodies: Sequence[bytes], *, 
 
 
 def is_linked(link: Transport) -> bool:
-    """Whether the link is up; `connected` may say so only when subscriptions are there again."""
+    """Whether the transport is connected, which implies that its subscriptions are restored."""
     return link.connected
 
 
 async def send_until_taken(ground: Ground, link: Transport, subject: str, body: bytes) -> None:
-    """Sends once the link is up again."""
+    """Wait for the transport to reconnect, and then send a message."""
     await ground.until(lambda: is_linked(link), "the link did not come back after the broker's restart", within_s=10.0)
     try:
         link.send(subject, body)

@@ -1,7 +1,7 @@
-"""What any transport must keep for consumers and their jobs.
+"""Conformance checks for consumers and their jobs, against the guarantees of `agentbus.transport`.
 
-Wherever it can be, that something does not come again is proved by something later that does: a sentinel, delivered
-after it and left unsettled, is due for redelivery after it. Reference: the docstring of `agentbus.transport`.
+Where possible, a check proves that a job is not redelivered with a sentinel instead of a sleep. The sentinel is
+delivered after the job and left unsettled, so its redelivery would come after the job's.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ._conformance_streams import ack, consume, consumer, numbered, store
 SHORT_ACK_S = 0.5
 
 
-@promise("a consumer starts with the first message in the stream, and gets all of its filters, in order, and no others")
+@promise("a consumer starts with the first message in the stream, and gets exactly the messages that match, in order")
 async def filters(ground: Ground) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
@@ -113,7 +113,7 @@ async def retry(ground: Ground) -> None:
     require(times[2] - times[1] >= 0.4, f"retry(0.5) delivered again after {times[2] - times[1]:.3f} s")
 
 
-@promise("progress starts ack_wait_s anew: a job that makes progress is not delivered again")
+@promise("progress restarts ack_wait_s, so a job that makes progress is not delivered again")
 async def progress(ground: Ground) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
@@ -139,7 +139,7 @@ async def job_receiver_that_raises(ground: Ground) -> None:
         job.ack()
 
     worker = ground.worker(settle)
-    await store(link, ground.subject("log", "a"), numbered(3))  # first: telling of the failure may take a while
+    await store(link, ground.subject("log", "a"), numbered(3))  # store first, because logging the failure may be slow
     await consume(ground, link, consumer(stream, ack_wait_s=SHORT_ACK_S), worker)
     await worker.wait(4, "three jobs, one of them twice")
     require(worker.bodies == [b"0", b"1", b"2", b"1"], f"delivered {worker.bodies}")
@@ -168,7 +168,7 @@ async def competing_consumers(ground: Ground) -> None:
 
 
 async def all_seen(ground: Ground, link: Transport, stream: StreamSpec, count: int) -> None:
-    """Returns when another consumer has got all of the stream: had more been due elsewhere, it would be there."""
+    """Wait until another consumer has received the whole stream. Any other due deliveries have arrived by then."""
     observer = ground.worker(ack)
     await consume(ground, link, consumer(stream, "observer"), observer)
     await observer.wait(count, "jobs of an observer")
@@ -190,7 +190,7 @@ async def max_in_flight(ground: Ground) -> None:
     require(worker.bodies == numbered(4), f"delivered {worker.bodies}")
 
 
-@promise("stop ends deliveries; what was delivered can still be settled; the position stays, for whoever comes next")
+@promise("stop ends deliveries, delivered jobs can still be settled, and the next worker resumes at the position")
 async def position_survives_stop(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
@@ -207,13 +207,13 @@ async def position_survives_stop(ground: Ground) -> None:
     await store(link, subject, numbered(3, first=5))
     await consume(ground, other, spec, second)
     await second.wait(4, "jobs after the stop: three new, one that was left unsettled")
-    require(sorted(second.bodies) == [b"4", b"5", b"6", b"7"], f"who came next got {second.bodies}")
+    require(sorted(second.bodies) == [b"4", b"5", b"6", b"7"], f"the next worker got {second.bodies}")
     require(len(first.items) == 5, "a receiver was called after stop")
     attempts = {job.body: job.attempt for job in second.items}
     require(attempts[b"4"] == 2, f"the job left unsettled came as attempt {attempts[b'4']}")
 
 
-@promise("what a transport leaves unsettled when it closes is delivered to another")
+@promise("jobs that a closed transport left unsettled are delivered to another transport")
 async def unsettled_at_close(ground: Ground) -> None:
     leaving, staying = await ground.link(), await ground.link()
     stream = await ground.stream(staying)
@@ -229,7 +229,7 @@ async def unsettled_at_close(ground: Ground) -> None:
     require({job.attempt for job in got.items} == {2}, f"attempts {[job.attempt for job in got.items]}, not 2")
 
 
-@promise("consume without its stream, or under a name that has other filters, is StorageFailed, naming it")
+@promise("consume raises StorageFailed if the stream is missing, or if the consumer has other filters")
 async def consume_refused(ground: Ground) -> None:
     link = await ground.link()
     missing = ConsumerSpec(stream=f"{ground.realm}-missing", name="billing", filters=(ground.subject("log", ">"),))

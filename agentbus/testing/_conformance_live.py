@@ -1,7 +1,7 @@
-"""What any transport must keep for live messages. One check a promise; no check reads a clock.
+"""Conformance checks for live messages, against the guarantees of `agentbus.transport` and the NATS protocol.
 
-That nothing comes is proved by order: when the sender and then the receiver have flushed, what was to come has come.
-Reference: the docstring of `agentbus.transport`, and the NATS client protocol for subjects and queue groups.
+Each check tests one guarantee, and no check reads a clock. The absence of a message is proved by ordering: once the
+sender and then the receiver have flushed, everything that was going to arrive has arrived.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ WILDCARDS = {
     "*.*.*": ("a.b.c", "a.x.c"),
     ">": SUBJECTS,
 }
-"""Pattern -> which of `SUBJECTS` it hears. Written out, so that it depends on no matcher."""
+"""The `SUBJECTS` that each pattern matches. They are listed explicitly, so that the check depends on no matcher."""
 
 BAD_PATTERNS = ("", ".", "a..b", ".a", "a.", "a b", "a.\tb", ">.a", "a.>.b", "a*.b", "a.b>", "a\r\nPUB b 0")
 
 
 def header_bytes(headers: Headers) -> int:
-    """Bytes that headers take on a NATS wire: a version line, a line for each, an empty line."""
+    """Return the size of headers in the NATS protocol: a version line, one line per header, and an empty line."""
     return 12 + sum(len(name.encode()) + len(value.encode()) + 4 for name, value in headers.items())
 
 
-@promise("a pattern hears the subjects that it matches, each once, and no others")
+@promise("a pattern receives the subjects that it matches, each once, and no others")
 async def wildcards(ground: Ground) -> None:
     sender, listener = await ground.link(), await ground.link()
     inboxes = {pattern: ground.inbox() for pattern in WILDCARDS}
@@ -49,7 +49,7 @@ async def wildcards(ground: Ground) -> None:
     await ground.settle(sender, listener)
     for pattern, expected in WILDCARDS.items():
         heard = [body.decode() for body in inboxes[pattern].bodies]
-        require(heard == list(expected), f"{pattern!r} heard {heard}, not {list(expected)}")
+        require(heard == list(expected), f"{pattern!r} received {heard}, not {list(expected)}")
 
 
 @promise("each plain subscription gets each message once, also the sender's own and two of one connection")
@@ -63,10 +63,10 @@ async def fan_out(ground: Ground) -> None:
         sender.send(subject, b"%d" % number)
     await ground.settle(sender, other)
     for inbox in inboxes:
-        require(inbox.bodies == [b"%d" % number for number in range(20)], f"one of four heard {inbox.bodies}")
+        require(inbox.bodies == [b"%d" % number for number in range(20)], f"one of four received {inbox.bodies}")
 
 
-@promise("a queue group gets each message exactly once, whoever of its members gets it, and each member some")
+@promise("a queue group gets each message exactly once, and each of its members gets some")
 async def queue_group(ground: Ground) -> None:
     sender = await ground.link()
     links = [await ground.link() for _ in range(3)]
@@ -115,7 +115,7 @@ async def queue_group_without_a_member(ground: Ground) -> None:
     require(kept.bodies == bodies, f"the member that stayed got {len(kept.items)} of 50")
 
 
-@promise("a member that drains gets what the broker had given it, the others the rest: nothing is lost between")
+@promise("a draining member gets the messages already routed to it, the others get the rest, and none is lost")
 async def drain(ground: Ground) -> None:
     sender, staying, leaving = await ground.link(), await ground.link(), await ground.link()
     subject = ground.subject("jobs")
@@ -152,16 +152,16 @@ async def no_responders(ground: Ground) -> None:
     await ground.listen(link, f"{replies}.*", inbox)
     await ground.listen(other, ground.subject("elsewhere"), ground.inbox())
     link.send(ground.subject("nobody"), b"anyone?", f"{replies}.1")
-    await inbox.wait(1, "no answer to a send that nobody hears")
+    await inbox.wait(1, "no answer to a send without subscribers")
     await ground.settle(link, other)
-    require(len(inbox.items) == 1, f"{len(inbox.items)} answers in place of one")
+    require(len(inbox.items) == 1, f"{len(inbox.items)} answers instead of one")
     told = inbox.items[0]
     require(told.subject == f"{replies}.1" and told.body == b"", f"the answer was {told}")
     status = (told.headers or {}).get("Status")
     require(status == NO_RESPONDERS["Status"], f"the answer's headers were {told.headers}")
 
 
-@promise("nobody is told of no responders when there is a subscriber, even one that never answers, or no reply")
+@promise("no responders is not reported if there is a silent subscriber, or if there is no reply subject")
 async def no_false_no_responders(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     inbox, heard = ground.inbox(), ground.inbox()
@@ -172,12 +172,12 @@ async def no_false_no_responders(ground: Ground) -> None:
     link.send(ground.subject("queued"), b"", ground.subject("replies", "2"))
     link.send(ground.subject("nobody"), b"")
     await ground.settle(link, other)
-    require(len(heard.items) == 2, f"two messages to mute subscribers, {len(heard.items)} heard")
-    require(not inbox.items, f"told of no responders: {inbox.items}")
+    require(len(heard.items) == 2, f"two messages to silent subscribers, {len(heard.items)} received")
+    require(not inbox.items, f"no responders was reported: {inbox.items}")
     queued.unsubscribe()
     await other.flush()
     link.send(ground.subject("queued"), b"", ground.subject("replies", "3"))
-    await inbox.wait(1, "the last subscriber left, and nobody was told")
+    await inbox.wait(1, "the last subscriber left, but no responders was not reported")
 
 
 @promise("a reply subject travels with the message, and the answer comes back")
@@ -218,7 +218,7 @@ async def order(ground: Ground) -> None:
 
 
 def first_fault(numbers: list[int]) -> str:
-    """Where a sequence of numbers stops being 0, 1, 2..."""
+    """Describe where a sequence of numbers first differs from 0, 1, 2 and so on."""
     for index, number in enumerate(numbers):
         if number != index:
             return f"message {number} came where {index} was due"
@@ -260,12 +260,12 @@ async def receiver_that_raises(ground: Ground) -> None:
         sender.send(subject, b"%d" % number)
     await ground.settle(sender, listener)
     expected = [b"%d" % number for number in range(10)]
-    require(sound.bodies == expected, f"the other receiver heard {sound.bodies}")
+    require(sound.bodies == expected, f"the other receiver got {sound.bodies}")
     require(broken.bodies == expected, f"the one that raises was called for {broken.bodies}")
     require(listener.connected and sender.connected, "the link was lost")
 
 
-@promise("after unsubscribe no receiver call follows, not even of messages under way; a second call does nothing")
+@promise("after unsubscribe no receiver call follows, even for messages in flight; a second call does nothing")
 async def unsubscribe_stops(ground: Ground) -> None:
     sender, listener = await ground.link(), await ground.link()
     subject, ended, kept = ground.subject("feed"), ground.inbox(), ground.inbox()
@@ -284,10 +284,10 @@ async def unsubscribe_stops(ground: Ground) -> None:
     sender.send(subject, b"10")
     await ground.settle(sender, listener)
     require(ended.bodies == [b"0", b"1", b"2"], f"unsubscribed at message 2, called for {ended.bodies}")
-    require(kept.bodies == [b"%d" % number for number in range(11)], f"its neighbour heard {kept.bodies}")
+    require(kept.bodies == [b"%d" % number for number in range(11)], f"the other subscription received {kept.bodies}")
 
 
-@promise("flush returns when all sent before was seen by the broker, and all delivered by then was received")
+@promise("flush returns when the broker has all earlier messages, and its earlier deliveries have arrived")
 async def flush(ground: Ground) -> None:
     sender, listener = await ground.link(), await ground.link()
     inbox, own = ground.inbox(), ground.inbox()
@@ -388,7 +388,7 @@ async def closed(ground: Ground) -> None:
     before = len(own.items)
     other.send(subject, b"after")
     await ground.settle(other)
-    require(heard.bodies == [*(b"%d" % number for number in range(20)), b"after"], f"heard {heard.bodies}")
+    require(heard.bodies == [*(b"%d" % number for number in range(20)), b"after"], f"received {heard.bodies}")
     require(len(own.items) == before, "a receiver was called after close")
 
 

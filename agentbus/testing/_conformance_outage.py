@@ -13,18 +13,18 @@ from ._conformance_fixtures import Check, Ground, is_linked, promise, refused, r
 from ._conformance_streams import ack, consume, consumer, store
 
 LOST_S = 10.0
-"""Seconds within which a transport notices that its broker has stopped, or is back."""
+"""The time in seconds within which a transport must notice that its broker has stopped or restarted."""
 
 
 async def broker_gone(ground: Ground, *links: Transport) -> None:
-    """Stops the broker, and returns when all of `links` know."""
+    """Stop the broker, and wait until all of `links` are disconnected."""
     await ground.broker.stop()
     for link in links:
         await ground.until(lambda link=link: not is_linked(link), "a stopped broker was not noticed", within_s=LOST_S)
 
 
 async def broker_back(ground: Ground, *links: Transport) -> None:
-    """Starts the broker, and returns when all of `links` are connected."""
+    """Start the broker, and wait until all of `links` are connected."""
     await ground.broker.start()
     for link in links:
         await ground.until(lambda link=link: is_linked(link), "no link after the broker's restart", within_s=LOST_S)
@@ -41,10 +41,10 @@ async def nothing_is_buffered(ground: Ground) -> None:
     await broker_back(ground, listener)
     await send_until_taken(ground, sender, subject, b"after")
     await ground.settle(sender, listener)
-    require(inbox.bodies == [b"after"], f"after the outage heard {inbox.bodies}")
+    require(inbox.bodies == [b"after"], f"after the outage received {inbox.bodies}")
 
 
-@promise("subscriptions, also those made without a link, are there again before connected is true", deadline_s=30.0)
+@promise("subscriptions, even those made while disconnected, are restored before connected is true", deadline_s=30.0)
 async def subscriptions_outlive_the_link(ground: Ground) -> None:
     link = await ground.link()
     inbox, added, ended = ground.inbox(), ground.inbox(), ground.inbox()
@@ -57,9 +57,9 @@ async def subscriptions_outlive_the_link(ground: Ground) -> None:
     await ground.broker.start()
     await send_until_taken(ground, link, subject, b"after")
     await ground.settle(link)
-    require(inbox.bodies == [b"after"], f"the old subscription heard {inbox.bodies}")
-    require(added.bodies == [b"after"], f"the one made without a link heard {added.bodies}")
-    require(not ended.items, "the one ended without a link is back")
+    require(inbox.bodies == [b"after"], f"the old subscription received {inbox.bodies}")
+    require(added.bodies == [b"after"], f"the subscription made while disconnected received {added.bodies}")
+    require(not ended.items, "the subscription ended while disconnected was restored")
 
 
 @promise("stored messages survive the broker's restart, and consuming goes on", deadline_s=40.0)
@@ -78,7 +78,7 @@ async def consuming_goes_on(ground: Ground) -> None:
     await ground.until(lambda: {b"2", b"3"} <= set(worker.bodies[2:]), "jobs after the outage", within_s=20.0)
 
 
-@promise("store tries again until its time is over, across a reconnect, and stores once", deadline_s=40.0)
+@promise("store retries until its timeout, across a reconnect, and stores once", deadline_s=40.0)
 async def store_across_an_outage(ground: Ground) -> None:
     link = await ground.link()
     stream, worker, subject = await ground.stream(link), ground.worker(ack), ground.subject("log", "a")

@@ -1,6 +1,6 @@
-"""What any transport must keep for stores built on streams: compare and set, batches, reads, followers.
+"""Conformance checks for compare-and-set, batches, reads and followers, on which key-value stores are built.
 
-Reference: the docstring of `agentbus.transport`.
+Reference: the guarantees of `agentbus.transport`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ._conformance_fixtures import Check, Collected, Ground, is_linked, promise,
 
 
 async def keys(ground: Ground, link: Transport, **settings: object) -> StreamSpec:
-    """A small stream of all that a store needs."""
+    """Create a small stream with the settings that a key-value store needs."""
     wanted: dict[str, object] = {"per_subject": 1, "batches": True, "message_ttl": True, **settings}
     spec = replace(ground.stream_spec("kv"), **wanted)  # pyright: ignore[reportArgumentType]
     await link.ensure_stream(spec, timeout_s=ground.patience_s)
@@ -22,7 +22,7 @@ async def keys(ground: Ground, link: Transport, **settings: object) -> StreamSpe
 
 
 class Followed(Collected[StoredMessage]):
-    """A receiver of a follower that keeps what it is told."""
+    """A receiver that collects the messages of a follower."""
 
     def __call__(self, message: StoredMessage) -> None:
         self.add(message)
@@ -63,7 +63,7 @@ async def compare_and_set(ground: Ground) -> None:
     await refused_async(stale, Conflict, "expecting no message where there is one")
 
 
-@promise("what is expected among a pattern's messages holds writers of different subjects apart")
+@promise("compare-and-set among a pattern's messages makes writers of different subjects exclude one another")
 async def compare_and_set_among(ground: Ground) -> None:
     one, other = await ground.link(), await ground.link()
     spec = await keys(ground, one)
@@ -105,7 +105,7 @@ async def expectation_again(ground: Ground) -> None:
     await refused_async(unknown, Conflict, "another id with the same expectation")
 
 
-@promise("a message with ttl_s is dropped after so long, and then nothing is expected; fractions are refused")
+@promise("a message with ttl_s expires, after which the expected sequence is 0; fractions are refused")
 async def time_to_live(ground: Ground) -> None:
     link = await ground.link()
     spec = await keys(ground, link)
@@ -115,13 +115,13 @@ async def time_to_live(ground: Ground) -> None:
     require(await link.last(spec.name, subject) is not None, "it was gone at once")
     await refused_async(link.store(subject, b"", message_id="m3", ttl_s=0.5), ConfigurationError, "ttl_s=0.5")
     async with asyncio.timeout(ground.patience_s):
-        while await link.last(spec.name, subject) is not None:  # noqa: ASYNC110 - the broker tells nobody
+        while await link.last(spec.name, subject) is not None:  # noqa: ASYNC110 - expiry has no event
             await asyncio.sleep(0.25)
     require(await link.last(spec.name, lasting) is not None, "a message without ttl_s is gone too")
     await link.store(subject, b"next", message_id="m4", expected=0)
 
 
-@promise("per_subject keeps the newest of each subject, and as many as it says")
+@promise("per_subject keeps that number of the newest messages of each subject")
 async def per_subject(ground: Ground) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=2)
@@ -135,7 +135,7 @@ async def per_subject(ground: Ground) -> None:
     require(followed.bodies == [b"3", b"4", b"b"], f"kept {followed.bodies}")
 
 
-@promise("a stream that refuses when it is full drops nothing, and takes what replaces")
+@promise("a stream that refuses when it is full drops nothing, but accepts a message that replaces another")
 async def refuse_when_full(ground: Ground) -> None:
     link = await ground.link()
     limits = StreamLimits(max_bytes=1 << 20, max_age_s=0.0, max_messages=2)
@@ -176,7 +176,7 @@ async def batches(ground: Ground) -> None:
     require(bodies == [b"1", b"2", b"3"], f"after batches that failed the stream holds {bodies}")
 
 
-@promise("of batches that write the same with the same expectation one is stored")
+@promise("only one of several batches with the same subjects and expectations is stored")
 async def batches_at_once(ground: Ground) -> None:
     links = [await ground.link(), await ground.link()]
     spec = await keys(ground, links[0])
@@ -209,7 +209,7 @@ async def batches_refused(ground: Ground) -> None:
     require(not await link.subjects(spec.name, ">"), "something of a refused batch was stored")
 
 
-@promise("last, after and subjects read what is kept, by patterns; of no stream it is StorageFailed")
+@promise("last, after and subjects read stored messages by pattern, and raise StorageFailed for a missing stream")
 async def reads(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     spec = await keys(ground, link, per_subject=-1)
@@ -233,7 +233,7 @@ async def reads(ground: Ground) -> None:
     await refused_async(link.last("nowhere", every, timeout_s=2.0), StorageFailed, "a read of no stream")
 
 
-@promise("purge drops what the pattern matches, below `before` if given, and what is dropped is not expected")
+@promise("purge drops matching messages, below `before` if given, and they do not count for `expected`")
 async def purge(ground: Ground) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=-1)
@@ -250,7 +250,7 @@ async def purge(ground: Ground) -> None:
     await link.store(a, b"new", message_id="new", expected=0)
 
 
-@promise("a follower is told what is kept above a sequence and then what comes, in order, by its filters, until stop")
+@promise("a follower gets matching stored messages after a sequence and then new ones, in order, until stop")
 async def follow_after(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     spec = await keys(ground, link, per_subject=-1)
@@ -262,7 +262,7 @@ async def follow_after(ground: Ground) -> None:
         await link.store((a, b, c)[number % 3], b"%d" % number, message_id=str(number))
     wanted = [number for number in range(3, 20) if number % 3 < 2]
     await followed.wait(len(wanted), "messages")
-    require(followed.bodies == [b"%d" % number for number in wanted], f"told {followed.bodies}")
+    require(followed.bodies == [b"%d" % number for number in wanted], f"received {followed.bodies}")
     require([message.sequence for message in followed.items] == [n + 1 for n in wanted], "sequences differ")
     late = Followed(ground.patience_s)
     consumption = await other.follow(spec.name, [a], late, after=0)
@@ -271,11 +271,11 @@ async def follow_after(ground: Ground) -> None:
     await link.store(a, b"after stop", message_id="stop")
     await followed.wait(len(wanted) + 1, "the message after one follower's stop")
     await ground.settle(link, other)
-    require(late.bodies[-1] != b"after stop", "a follower that was stopped was told more")
+    require(late.bodies[-1] != b"after stop", "a follower that was stopped received more")
     await refused_async(link.follow("nowhere", [a], late, timeout_s=2.0), StorageFailed, "following no stream")
 
 
-@promise("a follower without a beginning is told the newest of each subject first")
+@promise("a follower without a start sequence gets the newest message of each subject first")
 async def follow_newest(ground: Ground) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=-1)
@@ -285,7 +285,7 @@ async def follow_newest(ground: Ground) -> None:
     await followed.wait(2, "the newest of each subject")
     await link.store(ground.subject("kv", "a"), b"next", message_id="next")
     await followed.wait(3, "the next message")
-    require(followed.bodies == [b"4", b"5", b"next"], f"told {followed.bodies}")
+    require(followed.bodies == [b"4", b"5", b"next"], f"received {followed.bodies}")
 
 
 @promise("a follower's receiver that raises harms neither it nor others")
@@ -303,7 +303,7 @@ async def follow_receiver_that_raises(ground: Ground) -> None:
     for number in range(3):
         await link.store(subject, b"%d" % number, message_id=str(number))
     await told.wait(3, "messages")
-    require(told.items == [b"0", b"1", b"2"], f"told {told.items}")
+    require(told.items == [b"0", b"1", b"2"], f"received {told.items}")
 
 
 @promise("across the broker's restart a follower leaves out nothing and repeats nothing", deadline_s=40.0)
@@ -320,10 +320,10 @@ async def follow_goes_on(ground: Ground) -> None:
         await ground.broker.start()
     await link.store(subject, b"10", message_id="last", timeout_s=20.0)
     await followed.wait(11, "messages across two restarts", within_s=20.0)
-    require(followed.bodies == [b"%d" % number for number in range(11)], f"told {followed.bodies}")
+    require(followed.bodies == [b"%d" % number for number in range(11)], f"received {followed.bodies}")
 
 
-@promise("compare and set across the broker's restart is stored once, and tells of no false Conflict", deadline_s=40.0)
+@promise("compare and set across the broker's restart is stored once, without a false Conflict", deadline_s=40.0)
 async def compare_and_set_across_an_outage(ground: Ground) -> None:
     link = await ground.link()
     spec, subject = await keys(ground, link), ground.subject("kv", "a")

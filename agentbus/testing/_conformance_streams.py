@@ -1,6 +1,6 @@
-"""What any transport must keep for streams: what they take, what they know again, what their limits drop.
+"""Conformance checks for streams: storing, deduplication and retention limits.
 
-Reference: the docstring of `agentbus.transport`, and JetStream's for limits and message ids.
+Reference: the guarantees of `agentbus.transport`, and JetStream's rules for limits and message ids.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def consumer(
     ack_wait_s: float = 30.0,
     max_in_flight: int = 256,
 ) -> ConsumerSpec:
-    """A consumer, of all that the stream holds unless it is told otherwise."""
+    """Return a consumer spec, which by default covers the whole stream."""
     return ConsumerSpec(
         stream=stream.name,
         name=name,
@@ -112,7 +112,7 @@ async def store_too_large(ground: Ground) -> None:
     await link.store(ground.subject("log", "a"), b"small", message_id="m2")
 
 
-@promise("durable messages are not heard by live subscribers of other subjects, nor live ones by consumers")
+@promise("durable messages are not received by live subscribers of other subjects, nor live ones by consumers")
 async def stored_apart_from_live(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     stream, inbox, worker = await ground.stream(link), ground.inbox(), ground.worker(ack)
@@ -123,11 +123,11 @@ async def stored_apart_from_live(ground: Ground) -> None:
     await store(link, ground.subject("log", "a"), [b"last"])
     await worker.wait(2, "jobs")
     await ground.settle(link, other)
-    require(inbox.bodies == [b"live"], f"the live subscriber heard {inbox.bodies}")
+    require(inbox.bodies == [b"live"], f"the live subscriber received {inbox.bodies}")
     require(worker.bodies == [b"stored", b"last"], f"the consumer got {worker.bodies}")
 
 
-@promise("ensure_stream keeps what a stream holds, and changes its limits where they differ")
+@promise("ensure_stream keeps a stream's messages, and changes its limits where they differ")
 async def ensure_stream(ground: Ground) -> None:
     link, other = await ground.link(), await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
@@ -165,7 +165,7 @@ async def max_bytes(ground: Ground) -> None:
     require(4 <= len(held) <= 10, f"{len(held)} messages of 1,000 bytes in a stream of 10,000")
 
 
-@promise("max_age_s drops what is older")
+@promise("max_age_s drops older messages")
 async def max_age(ground: Ground) -> None:
     link, worker, subject = await ground.link(), ground.worker(ack), ground.subject("log", "a")
     stream = await ground.stream(link, max_age_s=1.0, duplicate_window_s=0.5)

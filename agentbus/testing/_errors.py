@@ -1,4 +1,4 @@
-"""The errors of a simulation.
+"""The errors that a simulation raises.
 
 ::
 
@@ -6,7 +6,7 @@
     |-- SimulationFailed            also an AssertionError: the run has failed
     |   |-- SimulationDeadlock        the scenario waits for something that cannot happen
     |   |-- SimulationTimeout         the limit of virtual time is reached
-    |   |-- SimulationStalled         callbacks run for ever without progress of time
+    |   |-- SimulationStalled         callbacks run forever, and time does not advance
     |   |-- BackgroundFailed          a task or callback raised unnoticed
     |   `-- TasksLeft                 tasks that outlive the scenario and its nodes
     `-- NotSimulated                threads, sockets and processes, which are not virtual
@@ -18,29 +18,34 @@ from ..errors import AgentBusError, ConfigurationError
 
 
 class SimulationFailed(AgentBusError, AssertionError):
-    """The run has failed."""
+    """The simulation failed. This is the base class of the more specific failures."""
 
 
 class SimulationDeadlock(SimulationFailed):
-    """The scenario waits, without any timer, callback or message under way. The text names the waiting tasks, and
-    where."""
+    """The scenario is waiting, but no timer, callback or message is pending.
+
+    The message lists the waiting tasks, and where they wait.
+    """
 
 
 class SimulationTimeout(SimulationFailed):
-    """The limit of virtual time is reached. The text names the waiting tasks, and where."""
+    """The limit of virtual time was reached. The message lists the waiting tasks, and where they wait."""
 
 
 class SimulationStalled(SimulationFailed):
-    """A million turns of the event loop without progress of time. The text names the running tasks."""
+    """Virtual time did not advance for a million loop iterations. The message lists the running tasks."""
 
 
 class BackgroundFailed(SimulationFailed):
-    """A task or a callback raised unnoticed, or an agent's behavior failed an assertion. The first one is the cause."""
+    """A task or callback raised an unhandled exception, or a behavior failed an assertion.
+
+    The first such exception is the cause of this error.
+    """
 
 
 class TasksLeft(SimulationFailed):
-    """Tasks outlive the scenario and its nodes; the text names them, and where they wait."""
+    """Tasks outlived the scenario and its nodes. The message lists them, and where they wait."""
 
 
 class NotSimulated(ConfigurationError, RuntimeError):
-    """Something that would leave virtual time: a thread, a socket, a process, a signal."""
+    """The code used something that virtual time does not support: a thread, a socket, a process or a signal."""

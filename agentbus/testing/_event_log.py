@@ -1,9 +1,8 @@
-"""The events of a simulation, in order. The same seed gives the same log, byte for byte.
+"""The event log of a simulation. The same seed gives the same log, byte for byte.
 
-A line has the virtual time in seconds, the kind of event, its source and target, the subject, the body's size and
-digest, and the reason. The digest does not depend on the order of the body's bytes: protobuf writes map fields in an
-order that differs from process to process. Bounded: beyond `capacity` the oldest events are dropped, and counted in the
-first line.
+Each line has the virtual time in seconds, the kind of event, its source and target, the subject, the size and digest of
+the body, and the reason. The digest ignores the order of the body's bytes, because protobuf serializes map fields in an
+order that differs between processes. Beyond `capacity`, the oldest events are dropped, and the first line counts them.
 """
 
 from __future__ import annotations
@@ -14,22 +13,22 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 CAPACITY = 1_000_000
-"""Events that a log keeps."""
+"""The default number of events that a log keeps."""
 
 
 class Event(NamedTuple):
-    """One event.
+    """One event of a simulation.
 
     Attributes:
-        at_s: seconds of virtual time.
-        kind: ``send``, ``deliver``, ``drop``, ``store``, ``job``, ``settle``, of messages; ``up``, ``down`` and
-            ``crash``, of nodes; ``note``, by `Simulation.note`; and what the broker and its network do (`Observer`).
-        source: a node's name or ``broker``.
-        target: the receiver; empty for a send.
-        subject: the message's subject.
-        size: the size of the message's body, in bytes.
-        digest: the digest of the message's body.
-        reason: the reason of a drop; the change; or the note.
+        at_s: The virtual time in seconds.
+        kind: For messages, ``send``, ``deliver``, ``drop``, ``store``, ``job`` or ``settle``. For nodes, ``up``,
+            ``down`` or ``crash``. `Simulation.note` adds ``note``, and `Observer` lists the events of the broker.
+        source: The name of a node, or ``broker``.
+        target: The receiver. It is empty for a send.
+        subject: The subject of the message.
+        size: The size of the message's body, in bytes.
+        digest: The digest of the message's body.
+        reason: The reason for a drop, a description of the change, or the text of the note.
     """
 
     at_s: float
@@ -50,11 +49,11 @@ class Event(NamedTuple):
 
 
 class EventLog:
-    """The events of one run. ``str(log)`` and ``bytes(log)`` are its lines.
+    """The events of one run. ``str(log)`` and ``bytes(log)`` give one line per event.
 
     Args:
-        now: tells the virtual time.
-        capacity: events to keep.
+        now: Returns the virtual time.
+        capacity: The maximum number of events to keep.
     """
 
     def __init__(self, now: Callable[[], float], capacity: int = CAPACITY) -> None:
@@ -65,18 +64,18 @@ class EventLog:
     def record(
         self, kind: str, source: str, target: str = "", subject: str = "", body: bytes = b"", reason: str = ""
     ) -> None:
-        """Appends an event of this moment. Is an `Observer` of a `MemoryBroker`."""
+        """Append an event at the current time. This method can serve as the `Observer` of a `MemoryBroker`."""
         digest = zlib.crc32(bytes(sorted(body))) if body else 0
         self._events.append(Event(self._now(), kind, source, target, subject, len(body), digest, reason))
         self._count += 1
 
     @property
     def dropped(self) -> int:
-        """How many of the oldest events were dropped."""
+        """The number of old events that were dropped."""
         return self._count - len(self._events)
 
     def find(self, kind: str = "", *, source: str = "", target: str = "", subject: str = "") -> list[Event]:
-        """The events of a kind, from someone, to someone, on a subject that has this text in it; empty for any."""
+        """Return the events that match all non-empty arguments. `subject` matches any substring of the subject."""
         return [
             event
             for event in self._events
@@ -87,7 +86,7 @@ class EventLog:
         ]
 
     def tail(self, count: int) -> list[Event]:
-        """The last `count` events."""
+        """Return the last `count` events."""
         return list(self._events)[-count:] if count > 0 else []
 
     def __len__(self) -> int:

@@ -15,11 +15,11 @@ LogEntry = MutableMapping[str, Any]
 
 @contextmanager
 def isolated(seed: int, on_log: Callable[[LogEntry], None]) -> Generator[None]:
-    """Seeds `random`, hands what structlog logs to `on_log` and nowhere else, and collects garbage at the end.
+    """Seed `random`, redirect structlog's output to `on_log`, and collect garbage at the end. All is undone on exit.
 
-    Collection is automatic no more within: it depends on what the process did before, and what it finalizes can be
-    heard (an abandoned async generator is closed by a task). What was there before is not looked at: it
-    is frozen meanwhile, and after that nothing is.
+    Automatic garbage collection is disabled inside the block. Its timing depends on what the process did earlier, and
+    finalizers have visible effects, such as the task that closes an abandoned async generator. Existing objects are
+    frozen during the block, and all objects are unfrozen afterwards.
     """
     state = random.getstate()
     random.seed(seed)
@@ -39,7 +39,7 @@ def isolated(seed: int, on_log: Callable[[LogEntry], None]) -> Generator[None]:
 
 
 def _redirect(on_log: Callable[[LogEntry], None]) -> Callable[[], None]:
-    """Makes `on_log` the only processor, in place where possible: loggers that were cached hold on to the list."""
+    """Make `on_log` structlog's only processor. The list is changed in place, because cached loggers refer to it."""
 
     def take(_: object, method: str, entry: LogEntry) -> NoReturn:
         entry.setdefault("level", "error" if method == "exception" else method)

@@ -1,7 +1,7 @@
-"""The nats-servers of a realm of identities (`agentbus.security`), which can be killed and started again.
+"""The nats-servers of a secure realm (see `agentbus.security`), which can be killed and restarted.
 
-As `Cluster`, with the TLS and permissions of the realm's folder. Invariant: it writes only to the realm's folder, and
-sends requests to the servers as an operator that is enrolled for that.
+This works like `Cluster`, but with the TLS settings and permissions in the realm's folder. It writes only to that
+folder, and enrols an operator identity for its own requests to the servers.
 """
 
 from __future__ import annotations
@@ -23,18 +23,19 @@ from ..transports._interface import Headers
 from ._cluster import ASK_S, Cluster
 
 ASKS_AS = "cluster-probe"
-"""The node in whose name servers are asked."""
+"""The node name under which the cluster sends its own requests."""
 VALID_S = 86400
 
 
 class RealmCluster(Cluster):
-    """All servers of a realm, on this machine. An async context manager: starts them, and stops them at the end.
+    """All servers of a realm, running on this machine. Use it as an async context manager to start and stop them.
 
     Args:
-        realm: its folder, ``offline/`` or not; the servers of its URLs are on loopback (`create` with ``ports``).
+        realm: The realm's folder, with or without ``offline/``. Its server URLs must be on loopback, as they are after
+            `create` with ``ports``.
 
     Raises:
-        ConfigurationError: it has no signing key for an operator.
+        ConfigurationError: The realm has no signing key for an operator.
     """
 
     def __init__(self, realm: RealmFolder) -> None:
@@ -48,10 +49,10 @@ class RealmCluster(Cluster):
         self._operator = realm.enroll(pair, wanted, int(time.time()), VALID_S)
 
     def url_of(self, index: int) -> str:
-        """One server's URL. A connection needs an identity."""
+        """Return the URL of one server. Connecting to it requires an identity."""
         return self._urls[index]
 
-    # Inside.
+    # Internals.
 
     def _name(self, index: int) -> str:
         return f"{self._realm.public.realm}-{index + 1}"
@@ -60,7 +61,7 @@ class RealmCluster(Cluster):
         return self._realm.server(index + 1).absolute()
 
     def _furnish(self, index: int) -> None:
-        """The realm has its configuration."""
+        """Do nothing, because the realm's folder already has the configuration."""
 
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
         transport = Identity(self._operator).connection(self.url_of(index))

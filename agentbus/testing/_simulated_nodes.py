@@ -1,4 +1,4 @@
-"""The nodes of a simulation: how each is started, stopped, crashed, and started again."""
+"""Starts, stops, crashes and restarts the nodes of a simulation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ._simulated_process import Process, SimulatedNode
 from ._virtual_time import tasks_of
 
 EPOCH_S = 946_684_800.0
-"""Where the nodes' clocks begin: 2000-01-01T00:00:00Z."""
+"""The start time of the nodes' clocks, which is 2000-01-01T00:00:00Z."""
 
 
 class NodeOptions(TypedDict, total=False):
@@ -38,16 +38,16 @@ class NodeOptions(TypedDict, total=False):
 
 
 class Member:
-    """One node, with all its restarts.
+    """Controls one named node across all its restarts.
 
     Args:
-        name: the node's.
-        agents: the first agents; after a restart, new ones are made with the same arguments.
-        options: the options of `Node`.
-        surroundings: the values that all members share.
+        name: The name of the node.
+        agents: The initial agents. A restart creates new agents with the same arguments.
+        options: The options of `Node`.
+        surroundings: The values that all nodes share.
 
     Attributes:
-        node: the node while it starts and runs, or None.
+        node: The node while it is starting or running, and otherwise None.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class Member:
         self._epoch_ms = 0
 
     async def start(self) -> Node:
-        """Starts it; each life has a later epoch than the one before. Raises as `Node.start`."""
+        """Start the node with a later epoch than its previous run. Raises the errors of `Node.start`."""
         around = self._around
         now_ms = int(around.clock() * 1000)
         if now_ms <= self._epoch_ms:
@@ -91,14 +91,14 @@ class Member:
         return node
 
     async def stop(self) -> None:
-        """Stops it as SIGTERM would, if it runs."""
+        """Stop the node gracefully if it is running, as SIGTERM would."""
         node, self.node = self.node, None
         if node is not None:
             await node.stop()
             self._around.log.record("down", self.name)
 
     def crash(self) -> None:
-        """Ends it as the death of its process would, if it runs."""
+        """End the node at once if it is running, as if its process had died."""
         node, self.node = self.node, None
         if node is not None:
             node.crash()
@@ -114,13 +114,13 @@ class Member:
 
 
 class Surroundings:
-    """The values that all members share.
+    """The values that all nodes of a simulation share.
 
     Args:
-        broker: the broker of the simulation.
-        log: the event log of the simulation.
-        now: returns the virtual time.
-        derive: makes a source of random numbers for a purpose.
+        broker: The broker of the simulation.
+        log: The event log of the simulation.
+        now: Returns the virtual time.
+        derive: Returns a seeded random generator for a named purpose.
     """
 
     def __init__(
@@ -132,12 +132,12 @@ class Surroundings:
         self._now = now
 
     def clock(self) -> float:
-        """Seconds since 1970, virtual."""
+        """Return the virtual Unix time."""
         return EPOCH_S + self._now()
 
 
 class Members:
-    """All nodes of a simulation, by name, in the order of their making; the broker is a member that is no node."""
+    """All nodes of a simulation by name, in creation order. ``broker`` is a valid member name, but not a node."""
 
     def __init__(self, surroundings: Surroundings) -> None:
         self._around = surroundings
@@ -150,21 +150,24 @@ class Members:
         return reversed(self._members.values())
 
     def add(self, name: str, agents: Sequence[Agent] | Mapping[str, Agent], options: NodeOptions) -> Member:
-        """One more. Raises `ConfigurationError`: the name is taken."""
+        """Add a node. Raises `ConfigurationError` if the name is taken."""
         if name in self._members or name == BROKER:
             raise ConfigurationError(f"there is a member {name!r} already: choose another name, or restart that one")
         member = self._members[name] = Member(name, agents, options, self._around)
         return member
 
     def get(self, name: str) -> Member:
-        """The node of that name. Raises `ConfigurationError`."""
+        """Return the named node. Raises `ConfigurationError` if there is none."""
         self.check([name])
         if name == BROKER:
-            raise ConfigurationError(f"{BROKER!r} can be crashed, restarted, linked and partitioned; here, name a node")
+            raise ConfigurationError(
+                f"{BROKER!r} can be crashed, restarted, linked and partitioned, but this operation needs the name of "
+                "a node"
+            )
         return self._members[name]
 
     def check(self, names: Collection[str]) -> None:
-        """Raises `ConfigurationError` when one is no member's name."""
+        """Raise `ConfigurationError` if any name is neither a node nor the broker."""
         for name in names:
             if name != BROKER and name not in self._members:
                 known = ", ".join([*self._members, BROKER])

@@ -1,7 +1,8 @@
-"""Whose code runs: the simulated process, one life of a node, that a task belongs to.
+"""Simulated processes, which track the node that each task belongs to.
 
-A task belongs to the process whose code made it; what a node receives is handled in that node's process, not in the
-sender's. So a crash ends all that a process would lose, tasks that its agents made by themselves among it.
+A task belongs to the process whose code created it. A received message is handled in the receiver's process, not in the
+sender's. A crash can thus end everything that a real process would lose, including tasks that agents created
+themselves.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ..transports.memory._transport import MemoryBroker, MemoryTransport
 
 
 class Process:
-    """One life of a node."""
+    """The simulated process of one node, from its start until it stops or crashes."""
 
     def __init__(self, name: str, life: int) -> None:
         self.name = name
@@ -33,12 +34,12 @@ class Process:
         self._context.run(_current.set, self)
 
     def run(self, function: Callable[..., object], *args: Any) -> None:
-        """Calls a function as this process's own."""
+        """Call a function inside this process."""
         self._context.copy().run(function, *args)
 
     @contextmanager
     def entered(self) -> Generator[None]:
-        """What runs within is this process's own."""
+        """Run the ``with`` block inside this process."""
         token = _current.set(self)
         try:
             yield
@@ -50,12 +51,12 @@ _current: ContextVar[Process | None] = ContextVar("agentbus simulated process", 
 
 
 def process_of(context: Context | None) -> Process | None:
-    """The process of a context, or of the code that calls this; None for the scenario."""
+    """Return the process of a context, or of the calling code if `context` is None. The scenario has no process."""
     return _current.get() if context is None else context.get(_current)
 
 
 class SimulatedTransport(MemoryTransport):
-    """Receives in its process."""
+    """A memory transport that calls its receivers inside a simulated process."""
 
     def __init__(self, broker: MemoryBroker, process: Process) -> None:
         super().__init__(broker, name=process.name)
@@ -86,12 +87,12 @@ class SimulatedTransport(MemoryTransport):
 
 
 class SimulatedNode(Node):
-    """Starts its agents in its process. For the rest the node it is in production.
+    """A node that starts its agents inside a simulated process. In every other way it is the production `Node`.
 
     Args:
-        process: whose it is.
-        broker: of the simulation.
-        options: of `Node`.
+        process: The process of the node.
+        broker: The broker of the simulation.
+        options: The options of `Node`.
     """
 
     def __init__(self, process: Process, broker: MemoryBroker, **options: Any) -> None:
@@ -106,7 +107,7 @@ class SimulatedNode(Node):
         await self._in_its_process(super().add(agent, name=name, supervision=supervision), "add")
 
     async def _in_its_process(self, work: Coroutine[Any, Any, None], what: str) -> None:
-        """Awaits work in a task of the process, which ends with it. Raises `Closed` when it does."""
+        """Await `work` in a task of the node's process. Raises `Closed` if the process crashes first."""
         with self.process.entered():
             task = asyncio.create_task(work, name=f"{self.name}: {what}")
         try:
@@ -120,11 +121,11 @@ class SimulatedNode(Node):
         task.result()
 
     def crash(self) -> None:
-        """The process is no more: the link is cut, then all is cancelled. Returns when nothing of it can be heard."""
+        """Cut the connection, and cancel everything. After this returns, the node sends no more messages."""
         self.wire.vanish()
         ending = self.abort()
         try:
-            ending.send(None)  # by hand: nothing of the node may run before it has ended
+            ending.send(None)  # drive the coroutine directly, so that no other code runs first
         except StopIteration:
             return
         raise AssertionError(f"node {self.name!r} waits in abort(), which must not wait once its transport is closed")

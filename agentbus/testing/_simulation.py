@@ -1,7 +1,8 @@
-"""A simulation: nodes, their network and its faults, in virtual time, all decided by one seed.
+"""Deterministic simulation of nodes, their network and its faults in virtual time.
 
-Invariants: the same scenario with the same seed gives the same event log, in any process; no wait is real; a run fails
-if it leaves a waiting scenario, a task, or an unnoticed exception. The failure has the seed.
+The same scenario with the same seed gives the same event log in any process, and nothing waits in real time. A run
+fails if the scenario never ends, leaves a task behind, or has an unhandled exception in the background. Each failure
+reports the seed.
 """
 
 from __future__ import annotations
@@ -27,27 +28,27 @@ from ._virtual_time import VirtualTimeLoop
 T = TypeVar("T")
 
 LIMIT_S = 10_000.0
-"""Virtual seconds that a run may take unless it says otherwise: a little less than three hours."""
+"""The default limit of a run in virtual seconds, which is a little less than three hours."""
 RECONNECT_S = (0.05, 0.5)
-"""Least and most seconds until a node is back after the broker is."""
+"""The minimum and maximum seconds that a node takes to reconnect after the broker restarts."""
 SETTLE_S = 0.001
-"""Virtual seconds that cancelled tasks have to end in."""
+"""The virtual seconds that cancelled tasks get to finish."""
 MAX_LOGS = 10_000
 NOTED = 15
-"""Events, and warnings, that a failure shows."""
+"""The number of recent events, and of recent warnings, that a failure shows."""
 
 
 class Simulation:
-    """One run of one scenario.
+    """One deterministic run of a scenario in virtual time.
 
     Args:
-        seed: the seed of all random numbers: of the network, the nodes, `rng`, and the global `random`.
-        limit_s: the virtual time at which the run fails, seconds. The error names the waiting tasks.
+        seed: The seed of all randomness: the network, the nodes, `rng` and the global `random` module.
+        limit_s: The virtual time in seconds at which the run fails. The error lists the waiting tasks.
 
     Attributes:
-        rng: random numbers for the scenario.
-        log: the events.
-        logs: the last 10,000 entries of structlog, newest last, each with ``at_s``.
+        rng: A random generator for the scenario.
+        log: The event log.
+        logs: The last 10,000 structlog entries, oldest first. Each has its virtual time in ``at_s``.
     """
 
     def __init__(self, seed: int = 0, *, limit_s: float = LIMIT_S) -> None:
@@ -68,15 +69,17 @@ class Simulation:
     # -- running ---------------------------------------------------------------------------------------------------
 
     def run(self, scenario: Callable[[Simulation], Coroutine[Any, Any, T]]) -> T:
-        """Runs the scenario in virtual time, stops the nodes, and returns what it returned.
+        """Run the scenario in virtual time, stop the nodes, and return the scenario's result.
+
+        Every exception gets a note with the seed.
 
         Raises:
-            SimulationDeadlock, SimulationTimeout, SimulationStalled: the scenario does not end.
-            BackgroundFailed, TasksLeft, NotSimulated: something else has failed.
-            Exception: the exception of the scenario. Each has a note with the seed.
+            SimulationDeadlock, SimulationTimeout, SimulationStalled: The scenario did not end.
+            BackgroundFailed, TasksLeft, NotSimulated: Something outside the scenario failed.
+            Exception: The scenario raised this exception.
         """
         if self._loop is not None:
-            raise ConfigurationError("a Simulation runs once: make a new one, with the same seed for the same run")
+            raise ConfigurationError("a Simulation runs once. Create a new one, with the same seed to repeat the run.")
         _refuse_inside_a_loop()
         failure: BaseException | None = None
         result: list[T] = []
@@ -96,7 +99,7 @@ class Simulation:
         try:
             raise failure
         finally:
-            del failure  # or its traceback would keep this frame, and so itself, alive
+            del failure  # breaks the reference cycle through the traceback
 
     async def _whole(self, scenario: Callable[[Simulation], Coroutine[Any, Any, T]]) -> T:
         try:
@@ -117,7 +120,7 @@ class Simulation:
         return result
 
     def _found(self) -> BaseException | None:
-        """The worst failure outside of the scenario, or None."""
+        """Return the most serious failure outside the scenario, or None."""
         if self._running().breaches:
             return self._running().breaches[0]
         if not self._background:
@@ -146,27 +149,29 @@ class Simulation:
     async def node(
         self, name: str, *, agents: Sequence[Agent] | Mapping[str, Agent] = (), **options: Unpack[NodeOptions]
     ) -> Node:
-        """Starts a node, on the simulation's network; at the end it is stopped.
+        """Start a node on the simulated network. It is stopped at the end of the run.
 
         Args:
-            name: the node's, by which faults mean it.
-            agents: as `agentbus.Node` takes them.
-            options: `realm`, `durable`, `middleware`, `guard`, `limits`, `peers`, `max_hops`, `drain_s` of
-                `agentbus.Node`.
+            name: The name of the node, which fault injection also uses.
+            agents: The agents, as for `agentbus.Node`.
+            options: The options `realm`, `durable`, `middleware`, `guard`, `limits`, `peers`, `max_hops` and `drain_s`
+                of `agentbus.Node`.
 
         Raises:
-            ConfigurationError: the name is taken, or ``broker``.
-            NotConnected, AgentStopped: as `Node.start`.
+            ConfigurationError: The name is already used, or is ``broker``.
+            NotConnected, AgentStopped: See `Node.start`.
         """
         return await self._members.add(name, agents, options).start()
 
     async def restart(self, name: str) -> Node | None:
-        """Starts a node that has crashed or stopped again, as a new process would: new agents, made of the same
-        arguments, another epoch, no memory. One that runs is stopped before. ``broker`` is there again at once, its
-        streams with it; nodes reconnect within half a second.
+        """Restart a node as a new process would, or restart the ``broker``.
+
+        A running node is stopped first. The new node has a new epoch, and new agents that are created with the original
+        arguments and have no state. The broker comes back at once with its streams, and nodes reconnect within half a
+        second.
 
         Returns:
-            The new node; None for the broker.
+            The new node, or None for the broker.
         """
         if name == BROKER:
             self._broker.stop_broker()
@@ -177,25 +182,28 @@ class Simulation:
         return await member.start()
 
     async def stop(self, name: str) -> None:
-        """Stops a node as SIGTERM would: it drains. Raises `ConfigurationError`: no such node."""
+        """Stop a node gracefully, as SIGTERM would. Raises `ConfigurationError` if there is no such node."""
         await self._members.get(name).stop()
 
     def crash(self, name: str) -> None:
-        """Ends a node at once, without answers or `@on_stop`. ``broker``: all links go down, live messages are lost,
-        and streams are kept.
+        """Kill a node or the ``broker`` at once.
 
-        All tasks of the node are cancelled, also those that its agents have made. Their `finally` blocks run, but their
-        messages reach no agent.
+        A crashed node sends no replies, and does not run `@on_stop`. All of its tasks are cancelled, including tasks
+        that its agents created. Their `finally` blocks run, but their messages reach no agent.
+
+        If the broker crashes, all nodes are disconnected and live messages are lost, but streams are kept.
 
         Raises:
-            ConfigurationError: no such node, or it does not run.
+            ConfigurationError: The node does not exist, or is not running.
         """
         if name == BROKER:
             self._broker.stop_broker()
             return
         member = self._members.get(name)
         if member.node is None:
-            raise ConfigurationError(f"node {name!r} does not run: sim.restart({name!r}) before it can crash again")
+            raise ConfigurationError(
+                f"node {name!r} is not running. Call sim.restart({name!r}) before it can crash again"
+            )
         self.log.record("crash", name)
         member.crash()
 
@@ -203,7 +211,7 @@ class Simulation:
 
     @property
     def broker(self) -> MemoryBroker:
-        """The broker, for operations that this class does not have."""
+        """The broker, for operations that this class does not offer."""
         return self._broker
 
     def link(
@@ -214,54 +222,59 @@ class Simulation:
         duplicate: float = 0.0,
         reorder: float = 0.0,
     ) -> None:
-        """Sets the faults of all links, of one member's, or between two, in place of those before; the narrower wins.
+        """Set the faults of all links, of one member's links, or of the link between two members.
+
+        This replaces the earlier faults for the same members. The most specific rule wins.
 
         Args:
-            members: names of nodes, or ``broker``.
-            delay_s: least and most seconds from sender to receiver, drawn for each message.
-            loss: probability that a message is dropped.
-            duplicate: probability that a live message arrives twice.
-            reorder: probability that a live message is overtaken.
+            members: Up to two node names, or ``broker``.
+            delay_s: The minimum and maximum latency in seconds, drawn for each message.
+            loss: The probability that a message is dropped.
+            duplicate: The probability that a live message arrives twice.
+            reorder: The probability that other messages overtake a live message.
 
         Raises:
-            ConfigurationError: no such member, or a number that is no delay or probability.
+            ConfigurationError: A member does not exist, or a delay or probability is invalid.
         """
         self._members.check(members)
         self._broker.link(*members, delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
 
     def partition(self, *groups: Collection[str]) -> None:
-        """Cuts groups of members off from one another, silently, in place of any partition before. A single group is
-        cut off from all other members. Raises `ConfigurationError`: no such member, or one in two groups."""
+        """Silently disconnect groups of members from one another. This replaces any earlier partition.
+
+        A single group is cut off from all other members. Raises `ConfigurationError` if a member does not exist, or is
+        in two groups.
+        """
         for group in groups:
             self._members.check(sorted(group))
         self._broker.partition(*groups)
 
     def heal(self) -> None:
-        """Ends the partition; the links' faults stay."""
+        """End the partition. Link faults remain."""
         self._broker.heal()
 
     def freeze(self, name: str) -> None:
-        """Nothing moves on a node's connection until `thaw`, as when its machine swaps. Raises `ConfigurationError`."""
+        """Pause a node's traffic until `thaw`, as if its machine were swapping. Raises `ConfigurationError`."""
         self._members.get(name)
         self._broker.freeze(name)
 
     def thaw(self, name: str) -> None:
-        """Continues with the messages that waited on a node's connection, in order. Raises `ConfigurationError`."""
+        """Resume a frozen node's traffic, in order. Raises `ConfigurationError`."""
         self._members.get(name)
         self._broker.thaw(name)
 
-    # -- time and tale ---------------------------------------------------------------------------------------------
+    # -- time and log ----------------------------------------------------------------------------------------------
 
     def now(self) -> float:
-        """Seconds of virtual time since the run began."""
+        """Return the virtual seconds since the start of the run."""
         return 0.0 if self._loop is None else self._loop.time()
 
     async def sleep(self, seconds: float) -> None:
-        """Lets virtual time pass."""
+        """Let virtual time pass."""
         await asyncio.sleep(seconds)
 
     async def until(self, condition: Callable[[], object], *, timeout_s: float = 60.0, every_s: float = 0.01) -> None:
-        """Waits for a condition, looking every `every_s` seconds. Raises `SimulationFailed` after `timeout_s`."""
+        """Poll a condition every `every_s` seconds until it is true. Raises `SimulationFailed` after `timeout_s`."""
         deadline = self.now() + timeout_s
         while not condition():
             if self.now() >= deadline:
@@ -269,7 +282,7 @@ class Simulation:
             await asyncio.sleep(every_s)
 
     def note(self, text: str) -> None:
-        """Writes a line into the event log."""
+        """Add a line to the event log."""
         self.log.record("note", "scenario", reason=text)
 
     # -- inside ----------------------------------------------------------------------------------------------------
@@ -316,7 +329,7 @@ def _log_line(entry: LogEntry) -> str:
 
 
 def _wind_up(loop: VirtualTimeLoop) -> None:
-    """Cancels the remaining tasks, and closes the event loop."""
+    """Cancel the remaining tasks, and close the event loop."""
     loop.virtual.limit_s = loop.time() + 60.0
     try:
         while tasks := loop.all_tasks():
@@ -325,6 +338,6 @@ def _wind_up(loop: VirtualTimeLoop) -> None:
             loop.run_until_complete(asyncio.wait(tasks, timeout=1.0))
         loop.run_until_complete(loop.shutdown_asyncgens())
     except SimulationFailed:
-        pass  # a task that refuses to be cancelled; the run has failed by now, for the same reason
+        pass  # a task ignores cancellation, which has already failed the run
     finally:
         loop.close()

@@ -1,10 +1,11 @@
-"""An event loop whose time is virtual: it waits by moving its clock.
+"""An event loop with virtual time, which advances its clock instead of waiting.
 
-Built on asyncio's public interfaces: a selector that adds the timeout it is asked to wait to a clock of its own, and
-a loop that tells that clock's time. Callbacks keep asyncio's order.
+It uses only public interfaces of asyncio. The selector adds each timeout to its own clock, and the loop reports that
+clock as its time. Callbacks run in asyncio's usual order.
 
-Invariants: time moves only when nothing is ready; nothing outside the process is waited for; tasks and futures are
-hashed by a running number, so that sets of them (a TaskGroup's, `asyncio.wait`'s) are in the same order in each run.
+Time advances only when no callback is ready, and the loop never waits for anything outside the process. Tasks and
+futures hash to their creation number, so that the sets in `asyncio.TaskGroup` and `asyncio.wait` have the same order in
+every run.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ from ._simulated_process import Process, process_of
 T = TypeVar("T")
 
 MAX_TURNS = 1_000_000
-"""Turns of the loop at one instant, beyond which time is taken to stand still."""
+"""The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
-"""Turns between two collections of young garbage: at the same points of each run, as finalizers can be heard."""
+"""Loop iterations between two collections of young garbage. Fixed points keep the effects of finalizers repeatable."""
 
 
 class NumberedFuture(asyncio.Future[T]):
-    """A future whose hash is a running number, not its address."""
+    """A future whose hash is its creation number instead of its address."""
 
     __slots__ = ("number",)
 
@@ -44,7 +45,7 @@ class NumberedFuture(asyncio.Future[T]):
 
 
 class NumberedTask(asyncio.Task[T]):
-    """A task whose hash is a running number, not its address. `process`: whose it is, None for the scenario's."""
+    """A task whose hash is its creation number instead of its address. `process` is None for the scenario's tasks."""
 
     __slots__ = ("number", "process")
 
@@ -55,7 +56,7 @@ class NumberedTask(asyncio.Task[T]):
         coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
         **options: Any,
     ) -> None:
-        # Before the task exists: an eager one runs, and is hashed, while it is made.
+        # Set these first, because an eager task runs and is hashed during its construction.
         self.number = number
         self.process = process
         super().__init__(coro, **options)
@@ -65,15 +66,16 @@ class NumberedTask(asyncio.Task[T]):
 
 
 class VirtualClock(selectors.BaseSelector):
-    """A selector that never waits: it moves its clock.
+    """A selector that advances its clock instead of waiting.
 
     Args:
-        limit_s: the time at which it gives up.
-        give_up: makes the error to give up with, of a kind and a text.
+        limit_s: The time at which it raises `SimulationTimeout`.
+        give_up: Builds the error to raise from an error class and a message.
 
     Attributes:
-        now: its time, seconds.
-        interrupt: raised in the next turn, if set: what asyncio keeps from leaving a callback (a test's timeout).
+        now: The virtual time in seconds.
+        interrupt: An exception to raise in the next loop iteration. It carries exceptions that asyncio would otherwise
+            trap in a callback, such as a test's timeout.
     """
 
     def __init__(self, limit_s: float, give_up: Callable[[type[SimulationFailed], str], SimulationFailed]) -> None:
@@ -86,7 +88,7 @@ class VirtualClock(selectors.BaseSelector):
         self._keys: dict[int, selectors.SelectorKey] = {}
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Moves the clock by `timeout`. None, and nothing can ever happen: raises `SimulationDeadlock`."""
+        """Advance the clock by `timeout`. Raises `SimulationDeadlock` for None, because nothing can happen then."""
         self._turns += 1
         if not self._turns % COLLECT_EVERY:
             gc.collect(1)
@@ -109,7 +111,7 @@ class VirtualClock(selectors.BaseSelector):
         return []
 
     def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
-        """The loop's own wake-up pipe, which is never waited for; anything else raises `NotSimulated`."""
+        """Accept the loop's own wake-up pipe, which is never polled. Anything else raises `NotSimulated`."""
         if self._keys:
             raise NotSimulated(f"a simulation can't wait for {fileobj!r}: virtual time has no sockets, pipes or files")
         key = selectors.SelectorKey(fileobj, _number(fileobj), events, data)
@@ -124,17 +126,17 @@ class VirtualClock(selectors.BaseSelector):
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """An event loop in virtual time, from 0 on.
+    """An event loop whose virtual time starts at 0.
 
     Args:
-        limit_s: the virtual time at which it raises `SimulationTimeout`.
+        limit_s: The virtual time at which the loop raises `SimulationTimeout`.
 
     Attributes:
-        breaches: the operations that virtual time does not support, in order.
+        breaches: The errors for attempted operations that virtual time does not support, in order.
     """
 
     hears_signals = False
-    computes_inline = True  # functions of `Context.work`
+    computes_inline = True  # `Context.work` runs its functions on the loop
 
     def __init__(self, limit_s: float) -> None:
         self._virtual = VirtualClock(limit_s, self._gave_up)
@@ -145,15 +147,15 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     @property
     def virtual(self) -> VirtualClock:
-        """Its clock."""
+        """The clock of the loop."""
         return self._virtual
 
     def time(self) -> float:
-        """Seconds of virtual time."""
+        """Return the virtual time in seconds."""
         return self._virtual.now
 
     def all_tasks(self) -> list[asyncio.Task[Any]]:
-        """The tasks that have not ended, in the order of their making."""
+        """Return the unfinished tasks in creation order."""
         return sorted(asyncio.all_tasks(self), key=hash)
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -168,7 +170,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         context: Context | None = None,
         **options: Any,
     ) -> asyncio.Task[T]:
-        """Makes a numbered task. Without a name it is called by that number, not by asyncio's, which is a process's."""
+        """Create a numbered task. Its default name uses that number, because asyncio's counter is process-wide."""
         self._check_open()
         self._numbers += 1
         number = self._numbers
@@ -176,7 +178,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return NumberedTask(number, process_of(context), coro, loop=self, name=name, context=context, **options)
 
     def set_task_factory(self, factory: object) -> None:
-        """Refused, but for None: tasks must be numbered."""
+        """Reject any factory except None, because tasks must be numbered."""
         if factory is not None:
             self.refuse("set_task_factory", "a simulation makes its own tasks, so that they have one order in each run")
 
@@ -188,11 +190,11 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return self.call_soon(callback, *args, context=context)
 
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:
-        """Not here, as on platforms without signals: `Node.run` goes on without them."""
+        """Raise as on platforms without signals, so that `Node.run` continues without signal handlers."""
         raise NotImplementedError("a simulation has no signals: use sim.stop(name) or sim.crash(name)")
 
     def refuse(self, what: str, remedy: str) -> NoReturn:
-        """Records and raises an operation that virtual time does not support."""
+        """Record and raise the error for an operation that virtual time does not support."""
         breach = NotSimulated(f"{what} in a simulation: {remedy}")
         self.breaches.append(breach)
         raise breach
@@ -206,7 +208,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
 
 def tasks_of(process: Process) -> list[asyncio.Task[Any]]:
-    """The tasks of a process that have not ended, in the order of their making."""
+    """Return the unfinished tasks of a process in creation order."""
     tasks = sorted(asyncio.all_tasks(), key=hash)
     return [task for task in tasks if isinstance(task, NumberedTask) and task.process is process]
 
@@ -234,7 +236,7 @@ _OUTSIDE = {
 
 
 def _name_of(function: Callable[..., object]) -> str:
-    """The function's name; that of the innermost for what `asyncio.to_thread` wraps."""
+    """Return a function's name. For a wrapper such as that of `asyncio.to_thread`, return the innermost name."""
     if isinstance(function, partial):
         inner = [arg for arg in function.args if callable(arg)]
         return _name_of(inner[0] if inner else function.func)

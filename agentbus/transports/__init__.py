@@ -1,11 +1,11 @@
-"""The transports, and their URLs.
+"""Transports, which connect a node to a broker, and their URLs.
 
 | URL | broker |
 |---|---|
 | ``memory://`` or ``memory://NAME`` | a broker in this process, for the nodes of one event loop |
 | ``embedded://`` or ``embedded://NAME`` | the nats-server that this user's processes share; started when needed |
 | ``nats://[USER:PASSWORD@]HOST[:PORT][,...]`` | a nats-server |
-| ``tls://...`` | a nats-server that must speak TLS |
+| ``tls://...`` | a nats-server that must use TLS |
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ SCHEMES = ("memory://", "embedded://", "nats://", "tls://")
 
 
 def open_transport(url: str | None, *, name: str) -> Transport:
-    """A transport for a URL, not connected yet.
+    """Create the transport for a URL, without connecting it.
 
     Args:
-        url: None for the environment's ``AGENTBUS_URL``, or else the embedded server.
-        name: the node's, for the broker's logs.
+        url: The broker's URL. The default is ``$AGENTBUS_URL``, or the embedded server if that is not set.
+        name: The name of the node, which appears in the broker's logs.
 
     Raises:
-        UnknownScheme: there is no transport for this scheme.
+        UnknownScheme: No transport supports the URL's scheme.
     """
     url = url or os.environ.get(ENVIRONMENT) or DEFAULT
     scheme, separator, rest = url.partition("://")
@@ -39,7 +39,7 @@ def open_transport(url: str | None, *, name: str) -> Transport:
             try:
                 broker = MemoryBroker.named(rest)
             except RuntimeError:
-                text = f"{url}: such a broker belongs to an event loop: make the Node inside a coroutine"
+                text = f"{url} needs a running event loop. Create the Node inside a coroutine."
                 raise ConfigurationError(text) from None
             return MemoryTransport(broker, name=name)
         case "embedded":
@@ -51,9 +51,9 @@ def open_transport(url: str | None, *, name: str) -> Transport:
 
             return NatsTransport(url, name=name)
         case _:
-            shown = f"{scheme}://..." if separator else url.rpartition("@")[2]  # without a possible password
+            shown = f"{scheme}://..." if separator else url.rpartition("@")[2]  # hide any password
             hint = "" if separator else f": did you mean nats://{'USER:PASSWORD@' if '@' in url else ''}{shown}?"
-            raise UnknownScheme(f"{shown!r}: no transport of that scheme: use one of {', '.join(SCHEMES)}{hint}")
+            raise UnknownScheme(f"{shown!r} has no supported URL scheme. Use one of {', '.join(SCHEMES)}{hint}")
 
 
 __all__ = ["open_transport"]

@@ -1,26 +1,24 @@
 """The interface of a transport, and its guarantees.
 
-A `Transport` is one connection to a broker, real or in memory. It carries bytes between subjects and knows nothing of
-frames, messages or agents. `agentbus.testing.check_transport` checks an implementation.
+A `Transport` is one connection to a real or in-memory broker. It carries bytes between subjects, and knows nothing
+about frames, messages or agents. `agentbus.testing.check_transport` tests an implementation against these guarantees:
 
-Guarantees:
-
-* **Live messages are at most once** and in order per (sender, subject): nothing is buffered while there is no link,
-  nothing is sent again, `send` fails at once with `NotConnected`.
-* **A receiver is called from the event loop**, synchronously, one message at a time, and must return quickly; an
-  exception from it is logged and counted, and harms neither the link nor other receivers.
-* **Subscriptions outlive the link**: after a reconnect they are restored before `connected` is true.
-* **Missing responders are reported**: a `send` with a `reply` to a subject without subscribers is answered on `reply`
-  by an empty body with the header ``Status: 503``, as NATS does.
-* **A queue group** gets each message once, at one of its members.
-* **A stored message** (`store`) survives until the stream's limits drop it; a consumer delivers it at least once,
-  again and again until it is acknowledged or discarded.
-* **Compare and set** (`expected`): of any number of writers that expect the same last sequence of a subject, one is
-  stored and the others get `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
-* **A batch** (`store_all`) is stored whole, with adjacent sequences, or not at all.
-* **Reads** (`last`, `after`, `subjects`) are answered by the stream's leader: they see every write that was
-  acknowledged before they were asked. Only compare and set makes a decision on a read safe.
-* **A follower** (`follow`) gets every message that the stream keeps, in order, each once, across reconnects.
+* **Live messages are delivered at most once**, in order for each sender and subject. Nothing is buffered or resent.
+  While the transport is disconnected, `send` raises `NotConnected` at once.
+* **Receivers are called on the event loop**, synchronously and with one message at a time, and must return quickly. An
+  exception in a receiver is logged and counted, and affects neither the connection nor other receivers.
+* **Subscriptions survive reconnects.** They are restored before `connected` becomes true.
+* **Missing responders are reported.** If a `send` with a `reply` subject has no subscriber, `reply` receives an empty
+  body with the header ``Status: 503``, as in NATS.
+* **A queue group** receives each message once, at one of its members.
+* **A stored message** (`store`) remains until the stream's limits drop it. A consumer delivers it at least once, and
+  redelivers it until it is acknowledged or discarded.
+* **Compare-and-set** (`expected`) has one winner. If several writers expect the same last sequence of a subject, one
+  write is stored and the others raise `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
+* **A batch** (`store_all`) is stored atomically, with consecutive sequence numbers.
+* **Reads** (`last`, `after`, `subjects`) go to the stream's leader, and see every write that was acknowledged before
+  the read started. A decision based on a read is safe only with compare-and-set.
+* **A follower** (`follow`) receives every retained message once and in order, even across reconnects.
 * **Every wait has a deadline.**
 """
 
@@ -78,18 +76,21 @@ __all__ = [
 ]
 
 Receiver = Callable[[str, bytes, str, Headers | None], None]
-"""Called with subject, body, reply subject (empty for none) and headers (None for none)."""
+"""Called with the subject, the body, the reply subject (or an empty string) and the headers (or None)."""
 
 NO_RESPONDERS: Headers = {"Status": "503"}
 
 
 class Denial(dict[str, str]):
-    """The headers of an answer by the transport itself, to a message that the broker refused: an error in the headers
-    of foreign agents. No other program can make one, so it needs no signature."""
+    """The error headers of the reply that a transport generates locally when the broker rejects a message.
+
+    They have the format of a plain NATS client's error. No other program can create this type, so it needs no
+    signature.
+    """
 
 
 class LinkState(Enum):
-    """Where a transport stands."""
+    """The connection state of a transport."""
 
     CONNECTING = "connecting"
     CONNECTED = "connected"
@@ -98,26 +99,28 @@ class LinkState(Enum):
 
 
 LinkWatcher = Callable[[LinkState, str], None]
-"""Told of each change of state, with the reason; must not raise."""
+"""Called with the new state and the reason on each state change. It must not raise."""
 
 
 class Subscription(Protocol):
-    """Interest in a subject."""
+    """An active subscription to a subject or pattern."""
 
     def unsubscribe(self) -> None:
-        """Ends the interest. No receiver call follows. A second call does nothing."""
+        """End the subscription. The receiver is not called again. A second call does nothing."""
         ...
 
     def drain(self) -> None:
-        """Unsubscribes at the broker only. Messages that the broker has already sent are still received. After the next
-        `flush`, the receiver is not called any more. A second call does nothing."""
+        """Unsubscribe at the broker, but still receive the messages that the broker has already sent.
+
+        After the next `flush`, the receiver is not called again. A second call does nothing.
+        """
         ...
 
 
 class Job(Protocol):
-    """One delivery of a stored message, to be settled once: by `ack`, `retry` or `discard`.
+    """One delivery of a stored message, which must be settled once with `ack`, `retry` or `discard`.
 
-    A settlement that is lost, or not written yet by a broker that dies, leads to a further delivery, never to a loss.
+    If a settlement is lost, or the broker dies before recording it, the message is delivered again and is never lost.
     Settling a second time does nothing.
     """
 
@@ -129,40 +132,43 @@ class Job(Protocol):
     def headers(self) -> Headers | None: ...
     @property
     def sequence(self) -> int:
-        """The message's number in its stream."""
+        """The sequence number of the message in its stream."""
         ...
 
     @property
     def attempt(self) -> int:
-        """Which delivery this is, from 1."""
+        """The number of this delivery, starting at 1."""
         ...
 
     def ack(self) -> None:
-        """Done: never deliver it again."""
+        """Acknowledge the message, so that it is not delivered again."""
         ...
 
     def retry(self, delay_s: float = 0.0) -> None:
-        """Not done: deliver it again, not before `delay_s` seconds."""
+        """Request another delivery after at least `delay_s` seconds."""
         ...
 
     def discard(self) -> None:
-        """Given up: never deliver it again."""
+        """Give up on the message, so that it is not delivered again."""
         ...
 
     def progress(self) -> None:
-        """Reports progress: `ack_wait_s` starts again."""
+        """Report progress, which restarts the `ack_wait_s` timer."""
         ...
 
 
 def identity_of(job: Job) -> Hashable:
-    """Identifies a stored message in all its deliveries, also if its stream was made again and counts from 1: its
-    number, and the time at which it was stored or, where a transport does not know it, a hash of it. Both are
-    in one number, because thousands of remembered tuples would set off the garbage collector."""
+    """Return a key that identifies a stored message across all its deliveries.
+
+    A recreated stream counts from 1 again, so the key combines the sequence number with the storage time, or with a
+    hash of the body if the transport does not know that time. The key is a single int, because thousands of retained
+    tuples would trigger the garbage collector.
+    """
     return hash(getattr(job, "stored_at", None) or job.body) << 64 | job.sequence
 
 
 class JobView:
-    """A job that passes all calls to another one. Subclasses override some."""
+    """A `Job` that delegates to another job, for subclasses that override some of its methods."""
 
     __slots__ = ("_job",)
 
@@ -210,16 +216,20 @@ class Consumption(Protocol):
     """A running consumer."""
 
     def stop(self) -> None:
-        """Stops pulling. No receiver call follows; jobs that were delivered can still be settled."""
+        """Stop pulling messages. The receiver is not called again, but delivered jobs can still be settled."""
         ...
 
 
 class Transport(Protocol):
-    """One connection to a broker: at most once, ordered per (sender, subject) when live; at least once when stored."""
+    """One connection to a broker.
+
+    Live messages are delivered at most once, in order for each sender and subject. Stored messages are delivered at
+    least once.
+    """
 
     @property
     def url(self) -> str:
-        """Where it leads, without credentials."""
+        """The broker's URL, without credentials."""
         ...
 
     @property
@@ -229,56 +239,59 @@ class Transport(Protocol):
 
     @property
     def congested(self) -> bool:
-        """Whether too much waits to be written: await `writable` before you send more."""
+        """Whether the write buffer is full. If it is, await `writable` before you send more."""
         ...
 
     @property
     def max_payload(self) -> int:
-        """Bytes: the largest body plus headers that the broker takes."""
+        """The broker's limit on the size of a body plus its headers, in bytes."""
         ...
 
     async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
-        """Connects. From then on the link is kept up until `close`.
+        """Connect to the broker. The transport then reconnects automatically until `close`.
 
         Raises:
-            NotConnected: no broker answered in time. The text names the address and the remedy.
-            Unauthorized: the broker refused the credentials.
-            ServerFailed: an embedded server could not be started.
+            NotConnected: No broker responded in time. The message names the address and the remedy.
+            Unauthorized: The broker rejected the credentials.
+            ServerFailed: An embedded server could not be started.
         """
         ...
 
     def send(self, subject: str, body: bytes, reply: str = "", headers: Headers | None = None) -> None:
-        """Sends one live message; returns at once.
+        """Send one live message without waiting.
 
         Raises:
-            NotConnected: no link now.
-            PayloadTooLarge: body plus headers exceed `max_payload`; the link is untouched.
-            Closed: after `close`.
+            NotConnected: The transport is disconnected.
+            PayloadTooLarge: The body and headers exceed `max_payload`. The connection is not affected.
+            Closed: The transport is closed.
         """
         ...
 
     def hold(self) -> None:
-        """Several messages will be sent before this turn of the event loop ends: they may go with one write then."""
+        """Announce that more messages follow in this loop iteration, so that they can share one write."""
         ...
 
     async def writable(self, *, timeout_s: float = 5.0) -> None:
-        """Waits until `congested` is false. Raises `NotConnected` when the link is lost or the time is over."""
+        """Wait until `congested` is false. Raises `NotConnected` on a disconnect or a timeout."""
         ...
 
     def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Subscription:
-        """Listens on a subject or pattern, as a member of a queue group if one is named.
+        """Subscribe to a subject or pattern, as a member of the queue group `queue` if that is given.
 
-        Can be called while there is no link. Raises `SubjectError` and, after `close`, `Closed`.
+        This also works while the transport is disconnected. Raises `SubjectError`, or `Closed` after `close`.
         """
         ...
 
     async def flush(self, *, timeout_s: float = 5.0) -> None:
-        """Returns when the broker has seen everything sent and subscribed before, and all it had delivered to this
-        connection by then has been received. Raises `NotConnected`."""
+        """Wait for a round trip to the broker.
+
+        Afterwards, the broker has processed all earlier messages and subscriptions, and everything that it had
+        delivered to this connection by then has been received. Raises `NotConnected`.
+        """
         ...
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
-        """Makes the stream, or changes its limits where they differ. Raises `StorageFailed`, `NotConnected`."""
+        """Create the stream, or update its limits if they differ. Raises `StorageFailed` or `NotConnected`."""
         ...
 
     async def store(
@@ -293,71 +306,76 @@ class Transport(Protocol):
         ttl_s: float | None = None,
         timeout_s: float = 5.0,
     ) -> Stored:
-        """Publishes to a stream; returns when the stream has acknowledged it. Tries again, with the same
-        `message_id`, until the time is over, also across a reconnect.
+        """Publish to a stream, and wait for the stream's acknowledgement.
+
+        The message is retried with the same `message_id` until the timeout, even across a reconnect.
 
         Args:
-            subject: where to.
-            body: bytes.
-            message_id: a second message of this id is not stored again (`StreamLimits.duplicate_window_s`).
-            headers: names that begin with ``Nats-`` belong to the broker.
-            expected: the sequence of the subject's last message, 0 if it has none: stored only if that is so. None:
-                stored in any case.
-            among: a pattern; `expected` is then of the newest message that it matches, in place of the subject's: so
-                writers of different subjects are held apart.
-            ttl_s: whole seconds, at least 1, after which the stream drops it; needs `StreamSpec.message_ttl`.
-            timeout_s: seconds; losing a stream's leader takes up to 10.
+            subject: The subject of the message.
+            body: The payload.
+            message_id: The id for deduplication within `StreamLimits.duplicate_window_s`.
+            headers: The headers. Names that start with ``Nats-`` are reserved for the broker.
+            expected: Store the message only if the subject's last message has this sequence number. Use 0 for a subject
+                without messages, and None to store unconditionally.
+            among: A pattern. If it is given, `expected` refers to the newest message that matches the pattern, so that
+                writers to different subjects exclude one another.
+            ttl_s: The time to live in whole seconds, at least 1. It requires `StreamSpec.message_ttl`.
+            timeout_s: The timeout in seconds. Replacing a stream's lost leader takes up to 10 s.
 
         Raises:
-            Conflict: the subject's last message has another sequence than `expected`; nothing was stored.
-            StorageFailed: refused, or not acknowledged in time.
-            ConfigurationError: a `ttl_s` that is not whole, or `among` without `expected`.
-            PayloadTooLarge: as `send`.
-            Closed: after `close`.
+            Conflict: The last sequence number is not `expected`. Nothing was stored.
+            StorageFailed: The message was rejected, or not acknowledged in time.
+            ConfigurationError: `ttl_s` is not a whole number, or `among` is given without `expected`.
+            PayloadTooLarge: The body and headers exceed `max_payload`.
+            Closed: The transport is closed.
         """
         ...
 
     async def store_all(
         self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
     ) -> tuple[Stored, ...]:
-        """Stores a batch in one stream (of `StreamSpec.batches`), whole or not at all. Tries again as `store` does.
+        """Store a batch atomically in one stream that has `StreamSpec.batches`. Retries work as in `store`.
 
         Args:
-            writes: 1 to `MAX_BATCH`, each subject at most once.
-            message_id: the batch's id; two batches of one id are one.
-            timeout_s: seconds.
+            writes: From 1 to `MAX_BATCH` messages, each with a different subject.
+            message_id: The id by which the batch is deduplicated.
+            timeout_s: The timeout in seconds.
 
         Returns:
-            An acknowledgement for each of `writes`, with adjacent sequences.
+            One acknowledgement for each write, with consecutive sequence numbers.
 
         Raises:
-            Conflict: one of the `expected` is not so; nothing was stored.
-            StorageFailed: refused (nothing was stored), or not acknowledged in time (all of it, or nothing, may be).
-            PayloadTooLarge: one of them is.
-            ConfigurationError: no writes, too many, or a subject twice.
-            Closed: after `close`.
+            Conflict: The `expected` sequence of a write did not match. Nothing was stored.
+            StorageFailed: The batch was rejected and nothing was stored, or it was not acknowledged in time. In the
+                second case, either all of it or none of it is stored.
+            PayloadTooLarge: One of the messages is too large.
+            ConfigurationError: The batch is empty, is too long, or repeats a subject.
+            Closed: The transport is closed.
         """
         ...
 
     async def last(self, stream: str, subject: str, *, timeout_s: float = 5.0) -> StoredMessage | None:
-        """The newest message whose subject the pattern `subject` matches, or None. Tries again until the time is over.
+        """Return the newest message that matches the pattern `subject`, or None. Retries until the timeout.
 
-        Raises `StorageFailed` (no such stream, or no answer in time) and `Closed`, as `after`, `subjects` and `purge`.
+        Like `after`, `subjects` and `purge`, this raises `StorageFailed` if the stream does not exist or does not
+        respond in time, and `Closed` after `close`.
         """
         ...
 
     async def after(self, stream: str, subject: str, sequence: int, *, timeout_s: float = 5.0) -> StoredMessage | None:
-        """The oldest message with a sequence above `sequence` whose subject the pattern matches, or None."""
+        """Return the oldest message after `sequence` that matches the pattern `subject`, or None."""
         ...
 
     async def subjects(self, stream: str, pattern: str, *, timeout_s: float = 5.0) -> Mapping[str, int]:
-        """How many messages the stream keeps of each subject that the pattern matches, in the subjects' order."""
+        """Return the number of retained messages for each subject that matches the pattern, sorted by subject."""
         ...
 
     async def purge(self, stream: str, subject: str, *, before: int | None = None, timeout_s: float = 5.0) -> int:
-        """Drops the messages whose subject the pattern matches, with sequences below `before` if given; returns their
-        number. They do not count for `expected` any more. If a purge fails, its outcome is unknown; it can be repeated
-        safely."""
+        """Delete the messages that match the pattern `subject`, and return their number.
+
+        If `before` is given, only messages with a lower sequence number are deleted. Deleted messages do not count for
+        `expected`. The outcome of a failed purge is unknown, but a purge can safely be repeated.
+        """
         ...
 
     async def follow(
@@ -369,36 +387,38 @@ class Transport(Protocol):
         after: int | None = None,
         timeout_s: float = 5.0,
     ) -> Consumption:
-        """Calls `receiver` with the stored messages of the stream and with all later ones, in order, each once, without
-        gaps or repetitions across reconnects. There are no acknowledgements: the caller keeps its own position.
+        """Call `receiver` with the stored messages of a stream, and then with each new message.
+
+        Messages arrive in order, without gaps or duplicates, even across reconnects. There are no acknowledgements, so
+        the caller must track its own position.
 
         Args:
-            stream: the stream's name.
-            filters: patterns of subjects, none of which may overlap another.
-            receiver: called from the event loop; must return quickly.
-            after: begin with the first sequence above this. None: begin with the newest message of each subject; if
-                the link is lost before all of these have come, older ones that are kept may come too.
-            timeout_s: seconds.
+            stream: The name of the stream.
+            filters: Subject patterns, which must not overlap.
+            receiver: Called on the event loop. It must return quickly.
+            after: Start after this sequence number. With None, start with the newest message of each subject. If the
+                connection is lost before all of those have arrived, older retained messages may arrive too.
+            timeout_s: The timeout in seconds.
 
         Raises:
-            StorageFailed: no such stream, or no answer in time.
-            Closed: after `close`.
+            StorageFailed: The stream does not exist, or did not respond in time.
+            Closed: The transport is closed.
         """
         ...
 
     async def consume(
         self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
     ) -> Consumption:
-        """Begins to consume; makes the consumer if it is not there. Goes on across reconnects.
+        """Start consuming, and create the consumer if it does not exist. Consumption continues across reconnects.
 
         Raises:
-            StorageFailed: no such stream, or a consumer of this name has other filters.
-            NotConnected: no link within the time.
+            StorageFailed: The stream does not exist, or a consumer with this name has different filters.
+            NotConnected: The transport did not connect in time.
         """
         ...
 
     async def close(self, *, timeout_s: float = 1.0) -> None:
-        """Writes what is pending, within `timeout_s`, and closes; never raises. A second call does nothing."""
+        """Write pending data for up to `timeout_s`, and close. This never raises, and a second call does nothing."""
         ...
 
 
@@ -407,19 +427,19 @@ def _as_nobody_else(name: str) -> bool:
 
 
 class Opened(NamedTuple):
-    """The result of the check of a frame that a guard has accepted.
+    """The verified metadata of a frame that a `FrameGuard` has accepted.
 
     Attributes:
-        source, epoch: the signer, and the epoch of its node.
-        number: its number among the frames of this sender, epoch and subject, from 1.
-        skipped: live frames just before it that had not come when it did.
-        late: whether a later live one had come before.
-        key: the public key that signed it.
-        speaks_as: returns whether the signer may send under a name: a frame can have the answers of several agents.
-        issued_us: the time of the signature, microseconds since 1970, by the clock of its sender.
-        role: the role that its sender is enrolled for; empty where there are none.
-        unheard: None for an accepted frame. For a sender whose frames are ignored and only sampled: the number of its
-            frames since the last sample, and the seconds since then.
+        source, epoch: The signer, and the epoch of its node.
+        number: The frame's number among the frames with this sender, epoch and subject, starting at 1.
+        skipped: The number of live frames directly before this frame that had not arrived yet.
+        late: Whether a later live frame arrived first.
+        key: The public key that signed the frame.
+        speaks_as: Returns whether the signer may send under a name. A frame can hold the replies of several agents.
+        issued_us: The time of the signature by the sender's clock, in microseconds since 1970.
+        role: The role for which the sender is enrolled, or empty if the realm has no roles.
+        unheard: None for an accepted frame. If the sender is ignored and its frames are only sampled, this is the
+            number of frames and the number of seconds since the last sample.
     """
 
     source: str
@@ -435,106 +455,106 @@ class Opened(NamedTuple):
 
 
 class Repeated(Unauthorized):
-    """A durable frame that was handled before, or stands in the log twice: nothing is lost by leaving it out."""
+    """A durable frame was already handled, or appears twice in the stream. It can be skipped without loss."""
 
 
 class FrameGuard(Protocol):
-    """Protects frames: signs them, encrypts them, or both. Implemented by an identity.
+    """Signs frames, encrypts them, or both. An identity implements this protocol.
 
     Attributes:
-        watcher: decides which senders are refused unread, and is notified of violations; set by the node.
+        watcher: Decides which senders are rejected unread, and is notified of violations. The node sets it.
     """
 
     watcher: Watcher | None
 
     @property
     def overhead(self) -> int:
-        """The most bytes that the protection adds to a frame."""
+        """The maximum number of bytes that `seal` adds to a frame."""
         ...
 
     def begin(self, transport: Transport, *, realm: str, node: str, clock_us: Callable[[], int]) -> None:
-        """A node begins to hear. Raises `ConfigurationError` when the guard is not for it."""
+        """Called when a node starts to receive. Raises `ConfigurationError` if the guard is not for that node."""
         ...
 
     def end(self) -> None:
-        """The node has ended."""
+        """Called when the node has stopped."""
         ...
 
     def vouch(self, name: str) -> None:
-        """Raises `Unauthorized` when the node may not speak in that name now."""
+        """Raise `Unauthorized` if the node may not currently send under this name."""
         ...
 
     def seal(self, body: bytes, *, subject: str, reply: str, source: str, epoch: int, durable: bool) -> bytes:
-        """The bytes to send in place of `body`. Raises `Unauthorized` as `vouch`."""
+        """Return the protected bytes to send instead of `body`. Raises `Unauthorized`, as `vouch` does."""
         ...
 
     def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
-        """Verifies a frame for `subject`; returns its `body` and the result of the check. Raises `Unauthorized` if it
-        can't be trusted.
+        """Verify a frame for `subject`, and return its body and metadata. Raises `Unauthorized` if it is not trusted.
 
         Args:
-            ear: the listener: a frame may come to a node once for each listener.
-            durable: whether it comes from the log. Then `claim` decides whether it is new.
+            ear: Identifies the subscription. A node may receive the same frame once for each subscription.
+            durable: Whether the frame comes from a stream. If it does, `claim` decides whether it is new.
         """
         ...
 
     def claim(self, consumer: str, opened: Opened, job: Job, then: Callable[[Job, AgentBusError | None], None]) -> None:
-        """Decides whether a durable frame is new to a consumer, or delivered again. `then` is called later, in the
-        order of the calls, with the job to handle, or with an error: `Repeated`, or `Unauthorized` for a frame that
-        must never be handled."""
+        """Check whether a durable frame is new to a consumer.
+
+        `then` is called later, in the order of the `claim` calls, with the job and None if the job should be handled.
+        Otherwise it gets `Repeated` for a duplicate, or `Unauthorized` for a frame that must never be handled.
+        """
         ...
 
 
 @runtime_checkable
 class Restricted(Protocol):
-    """A transport that says whether it may make, change and purge streams. Others may."""
+    """A transport that may lack the permission to create, change and purge streams. Other transports always have it."""
 
     makes_streams: bool
 
 
 @runtime_checkable
 class Confirming(Protocol):
-    """A transport that knows how much of what was sent its broker has confirmed."""
+    """A transport that tracks how many sent messages its broker has confirmed."""
 
     @property
     def unconfirmed(self) -> int:
-        """Messages that were written to links which were then lost, and that the broker had not confirmed: at most so
-        many did not reach it."""
+        """The number of messages that were unconfirmed when a connection was lost. At most this many were lost."""
         ...
 
     def count_by(self, sent: Callable[[], int]) -> None:
-        """Counts messages as `sent` does, which returns how many were sent so far; by default whole frames."""
+        """Count messages with `sent`, which returns the number sent so far. By default, whole frames are counted."""
         ...
 
 
 @runtime_checkable
 class Inspecting(Protocol):
-    """A transport that also tells how full a stream is, and deletes single messages. Nodes do without, if need be."""
+    """An optional interface of transports that report the state of streams and delete single messages."""
 
     async def stream_state(self, stream: str, *, timeout_s: float = 5.0) -> StreamState:
-        """The present state of the stream. Raises `StorageFailed`, `Unauthorized`, `Closed`, as the others."""
+        """Return the stream's state. All three methods may raise `StorageFailed`, `Unauthorized` or `Closed`."""
         ...
 
     async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:
-        """Where the consumer stands."""
+        """Return the consumer's position in the stream."""
         ...
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
-        """Deletes one message; false when there is none of that number."""
+        """Delete one message. Return False if no message has this sequence number."""
         ...
 
 
 TOGETHER_S = 1.0
-"""Seconds after which it is known what has become of messages that were stored together."""
+"""The maximum time in seconds until a message that was added to a batch has a result."""
 
 
 class Unplaced(NamedTuple):
-    """A message that was stored with others, and whose place is not known.
+    """The result for a batched message whose sequence number is unknown.
 
     Attributes:
-        subject, body, message_id: as for `Transport.store`, which takes it again under this id.
-        stored: whether it is in the stream; otherwise it may be.
-        sent_s: when it was sent, by the event loop.
+        subject, body, message_id: The arguments with which `Transport.store` can retry the message.
+        stored: True if the message is known to be stored. Otherwise it may or may not be stored.
+        sent_s: The event loop time at which the message was sent.
     """
 
     subject: str
@@ -545,27 +565,30 @@ class Unplaced(NamedTuple):
 
 
 class Together(Protocol):
-    """Stores messages to one stream that are published in one turn of the event loop together.
+    """Batches the messages that are published to one stream in one loop iteration.
 
     Attributes:
-        crowded: whether `add` takes messages now, because there were several in the last turn.
+        crowded: Whether `add` currently accepts messages, because the last iteration had several.
     """
 
     crowded: bool
 
     def add(self, subject: str, body: bytes, message_id: str) -> Future[Stored | Unplaced] | None:
-        """Stores a message at the end of this turn; None: store it by itself. `message_id` must be printable."""
+        """Store a message at the end of this loop iteration. `message_id` must be printable.
+
+        Returns None if the caller must store the message individually.
+        """
         ...
 
 
 @runtime_checkable
 class Gathering(Protocol):
-    """A transport that can store messages together. Nodes do without, if need be."""
+    """An optional interface of transports that can batch stored messages."""
 
     def together(self, subject: str) -> Together | None:
-        """What stores messages to that subject together; None if its stream is not one for that, or not known yet."""
+        """Return the batcher for a subject, or None if its stream is not known yet or does not allow batching."""
         ...
 
 
 TransportFactory = Callable[[], Awaitable[Transport]]
-"""Makes one more connection, already connected, to one broker that all of them share."""
+"""Creates another open connection to the same broker."""

@@ -1,4 +1,4 @@
-"""The settings and contents of streams: values for the durable part of a `Transport`."""
+"""Value types for the settings and contents of streams, which are the durable part of a `Transport`."""
 
 from __future__ import annotations
 
@@ -10,45 +10,46 @@ Headers = Mapping[str, str]
 Number = TypeVar("Number", int, float)
 
 MAX_BATCH = 1000
-"""The most messages in a batch, as nats-server allows."""
+"""The maximum number of messages in a batch. This is the limit of nats-server."""
 
 
 class _DefaultInt(int):
-    """See `default`."""
+    """An int that `default` has marked."""
 
 
 class _DefaultFloat(float):
-    """See `default`."""
+    """A float that `default` has marked."""
 
 
 def default(value: Number) -> Number:
-    """The value, marked as a default, so that an existing stream keeps its own setting. The mark passes through
-    arguments and `dataclasses.replace`, and is lost by arithmetic."""
+    """Mark a value as a default, so that an existing stream keeps its own setting.
+
+    The mark survives argument passing and `dataclasses.replace`, but not arithmetic.
+    """
     return cast("Number", _DefaultInt(value) if isinstance(value, int) else _DefaultFloat(value))
 
 
 ONE = default(1)
-"""The default for copies and revisions."""
+"""The default number of replicas and revisions."""
 UNLIMITED = default(-1)
 FOREVER = default(0.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamLimits:
-    """The limits of a stream of durable messages. The first limit that is reached drops the oldest messages.
+    """The limits of a stream of durable messages. When any limit is reached, the oldest messages are dropped.
 
-    An existing stream takes over the given limits, and keeps its own for the others.
+    An existing stream adopts the limits that you set, and keeps its own values for the others.
 
     Attributes:
-        max_bytes: the size in bytes, headers included; the server reserves it when the stream is made. -1 for no limit.
-            Default 256 MiB.
-        max_age_s: seconds; 0 for no limit. Default seven days.
-        max_messages: messages; -1 for no limit.
-        duplicate_window_s: the time for which a message id is remembered, so that a repeated `store` is recognised.
-            Seconds, at least 0.1.
-        replicas: copies in a cluster, 1 to 5.
-        shrink: whether an existing stream may lose messages or copies by these limits. By default it keeps its own
-            limits where they are greater.
+        max_bytes: The size in bytes including headers, or -1 for no limit. The server reserves this space when it
+            creates the stream. The default is 256 MiB.
+        max_age_s: The retention time in seconds, or 0 for no limit. The default is seven days.
+        max_messages: The number of messages, or -1 for no limit.
+        duplicate_window_s: The number of seconds for which message ids are deduplicated, at least 0.1.
+        replicas: The number of replicas in a cluster, from 1 to 5.
+        shrink: Whether these limits may make an existing stream lose messages or replicas. By default, the stream keeps
+            those of its own limits that are higher.
     """
 
     max_bytes: int = default(256 << 20)
@@ -64,22 +65,23 @@ _UNLIMITED = {"max_bytes": -1, "max_age_s": 0.0, "max_messages": -1, "per_subjec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamSpec:
-    """A stream: everything sent by `store` to a subject that one of `subjects` (patterns) matches.
+    """The settings of a stream, which holds the messages that `store` sends to its subjects.
 
     Attributes:
-        name: ``[A-Za-z0-9_-]+``.
-        subjects: the patterns.
-        limits: its limits.
-        per_subject: messages kept of each subject, the newest; -1 for no limit.
-        batches: whether `store_all` may write to it.
-        bursts: whether messages that are stored at the same time may share an acknowledgement, where the broker can do
-            that. One stored with headers has its own.
-        message_ttl: whether `store` may limit the life of a message.
-        refuse_when_full: refuse messages beyond `limits` (`StorageFailed`) in place of dropping the oldest.
-        shrink: whether an existing stream may lose messages or copies by `limits` and `per_subject`. False: it
-            keeps its own where they are greater.
-        revision: the revision of agentbus's settings for this stream; stored with it.
-        revised: limits that a stream of a lower revision gets once, also if they were changed.
+        name: The name, which must match ``[A-Za-z0-9_-]+``.
+        subjects: The subject patterns that the stream captures.
+        limits: The limits of the stream.
+        per_subject: The number of newest messages to keep for each subject, or -1 for no limit.
+        batches: Whether `store_all` may write to the stream.
+        bursts: Whether messages that are stored at the same time may share an acknowledgement, if the broker supports
+            that. A message with headers always gets its own acknowledgement.
+        message_ttl: Whether `store` may set a time to live.
+        refuse_when_full: Whether a full stream rejects new messages with `StorageFailed` instead of dropping the
+            oldest.
+        shrink: Whether `limits` and `per_subject` may make an existing stream lose messages or replicas. If False, the
+            stream keeps those of its own limits that are higher.
+        revision: The revision of agentbus's settings for this stream, which is stored with the stream.
+        revised: Limits that are applied once to a stream of a lower revision, even if its limits were customized.
     """
 
     name: str
@@ -95,7 +97,7 @@ class StreamSpec:
     revised: Mapping[str, float] = field(default_factory=dict[str, float])
 
     def beside(self, there: StreamSpec) -> StreamSpec:
-        """The settings to request of a stream that has the settings `there`."""
+        """Return the settings to request for an existing stream whose current settings are `there`."""
         mine, its = self.limits, there.limits
         asked = {name: self._asked(name, getattr(mine, name), getattr(its, name)) for name in _LIMITS}
         if self.revision > there.revision:
@@ -108,8 +110,7 @@ class StreamSpec:
         )
 
     def kept(self, there: StreamSpec) -> list[str]:
-        """The given limits, as text, that a stream with the settings `there` does not take over, because it would lose
-        data."""
+        """Describe the explicit limits that a stream with the settings `there` ignores because it would lose data."""
         asked = self.beside(there)
         pairs = [(name, getattr(self.limits, name), getattr(asked.limits, name)) for name in _LIMITS]
         pairs.append(("per_subject", self.per_subject, asked.per_subject))
@@ -132,12 +133,13 @@ def _is_default(value: float) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamState:
-    """The present state of a stream.
+    """The current state of a stream.
 
     Attributes:
-        messages, size: how many, and their bytes.
-        first, last: the numbers of the oldest and the newest message; `last` is `first` - 1 when there is none.
-        limits: how much it may hold.
+        messages, size: The number of messages, and their size in bytes.
+        first, last: The sequence numbers of the oldest and the newest message. In an empty stream, `last` is `first` -
+            1.
+        limits: The limits of the stream.
     """
 
     messages: int
@@ -148,14 +150,14 @@ class StreamState:
 
     @property
     def fullest(self) -> tuple[str, float]:
-        """The limit that is nearest, and the share of it that is used, from 0 to 1."""
+        """The name of the limit that is closest to being reached, and its used fraction from 0 to 1."""
         limits = self.limits
         shares = {"max_bytes": self.size / limits.max_bytes, "max_messages": self.messages / limits.max_messages}
         return max(shares.items(), key=lambda share: share[1])
 
 
 class Position(NamedTuple):
-    """Where a consumer stands: the highest number that was delivered to it, 0 for none; and how many messages wait."""
+    """A consumer's highest delivered sequence number (0 if none), and the number of messages that are waiting."""
 
     reached: int
     waiting: int
@@ -163,14 +165,14 @@ class Position(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerSpec:
-    """A named, durable position in a stream, shared by all who consume under its name.
+    """The settings of a durable consumer, whose position in a stream is shared by all processes that use its name.
 
     Attributes:
-        stream: the stream's name.
-        name: the consumer's name, ``[A-Za-z0-9_-]+``.
-        filters: the patterns it hears.
-        ack_wait_s: seconds without `Job.progress` after which an unsettled job is delivered again.
-        max_in_flight: jobs delivered to this transport and not settled yet; the transport pulls no more than that.
+        stream: The name of the stream.
+        name: The name of the consumer, which must match ``[A-Za-z0-9_-]+``.
+        filters: The subject patterns to consume.
+        ack_wait_s: Seconds without `Job.progress` after which an unsettled job is redelivered.
+        max_in_flight: The maximum number of unsettled jobs that this transport pulls.
     """
 
     stream: str
@@ -182,7 +184,7 @@ class ConsumerSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stored:
-    """The stream's acknowledgement of a stored message. `duplicate`: its id had been stored before."""
+    """A stream's acknowledgement of a stored message. `duplicate` is true if the message id was already stored."""
 
     stream: str
     sequence: int
@@ -191,7 +193,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Write:
-    """One message of a batch (`Transport.store_all`). Attributes as the parameters of `Transport.store`."""
+    """One message of a batch for `Transport.store_all`. The attributes match the parameters of `Transport.store`."""
 
     subject: str
     body: bytes
@@ -202,14 +204,14 @@ class Write:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredMessage:
-    """A message as a stream keeps it.
+    """A message that was read from a stream.
 
     Attributes:
-        subject: where it was stored.
-        body: its bytes.
-        headers: as they were given to `store`; None for none.
-        sequence: its number in the stream, from 1.
-        time_s: when the stream stored it: seconds since 1970 by the broker's clock; for people, not for decisions.
+        subject: The subject on which the message was stored.
+        body: The payload.
+        headers: The headers that were passed to `store`, or None.
+        sequence: The sequence number in the stream, starting at 1.
+        time_s: The Unix time at which the broker stored the message. Use it for display, not for decisions.
     """
 
     subject: str

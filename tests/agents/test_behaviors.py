@@ -166,7 +166,7 @@ TICK = "async def name(self, ctx) -> None"
         ),
         (lambda: on(Reading())(fresh()), "Reading() is not a protobuf message class, but a message: write Reading"),
         (lambda: on(fresh())(fresh()), "@on at coroutine needs brackets: write @on(MessageType)"),
-        (lambda: on(Reading, topic="a b")(fresh()), "token 'a b' holds a blank"),
+        (lambda: on(Reading, topic="a b")(fresh()), "token 'a b' contains whitespace"),
         (lambda: on(Reading, topic="a.>.b")(fresh()), "'>' may only come last"),
         (lambda: on(Reading, topic=3)(fresh()), "@on at coroutine: topic 3 is not a text: write '3'"),
         (lambda: on(Reading, topic=["a"])(fresh()), "topic ['a'] is not a text"),

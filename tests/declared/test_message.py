@@ -292,25 +292,25 @@ def with_field(annotation: Any, default: Any = None, name: str = "x") -> type[Me
         (tuple[int, int], "write `list[...]`"),
         (set[str], "write `list[...]`"),
         (Any, "write `Struct`"),
-        (complex, "supported are str, int"),
-        (object, "supported are"),
-        (list[list[int]], "declare a message that has the inner one"),
-        (int | str, "write two fields"),
-        (list[int] | None, "it can be empty"),
+        (complex, "supported types are str, int"),
+        (object, "supported types are"),
+        (list[list[int]], "lists and maps cannot be nested"),
+        (int | str, "Declare two fields"),
+        (list[int] | None, "can be empty"),
         (dict[float, int], "of type str, int or bool"),
-        (list[int | None], "a list or a map holds no None"),
+        (list[int | None], "a list or a map cannot contain None"),
         (List, "write `list[str]`"),  # noqa: UP006
         (Dict, "write `dict[str, str]`"),  # noqa: UP006
         (Colour, "write `class Colour(IntEnum)`"),
-        (Flags, "Flags is no IntEnum: write `int`"),
-        (Large, "Large.LAST takes more than 32 bits: write `int`"),
+        (Flags, "Flags is not an IntEnum. Instead, write `int`"),
+        (Large, "Large.LAST needs more than 32 bits. Instead of the enum, write `int`"),
         (Late, "write `UNKNOWN = 0` first"),
-        (ClassVar[int], "write the constant beside the class"),
+        (ClassVar[int], "Define the constant outside the class"),
         ("Unheard", "'Unheard' is not known where the class is declared"),
-        (["str"], "a value and no type"),
-        (None, "supported are"),
-        (ProtobufMessage, "supported are"),
-        (Message, "supported are"),
+        (["str"], "a value, not a type"),
+        (None, "supported types are"),
+        (ProtobufMessage, "supported types are"),
+        (Message, "supported types are"),
     ],
 )
 def test_a_type_that_no_field_has_is_told_with_what_to_write(annotation, told):
@@ -369,7 +369,7 @@ def test_what_else_there_is_in_a_class_is_refused():
 
 
 @pytest.mark.parametrize(
-    ("name", "told"), [("Clear", "rename the field"), ("größe", "ASCII letters"), ("DESCRIPTOR", "rename the field")]
+    ("name", "told"), [("Clear", "Rename the field"), ("größe", "ASCII letters"), ("DESCRIPTOR", "Rename the field")]
 )
 def test_names_that_protobuf_cannot_have_are_refused(name, told):
     with pytest.raises(DefinitionError, match=told):

@@ -212,5 +212,5 @@ def test_decisions_are_handed_on_as_they_are_made() -> None:
 
     decisions.hand_to(fail)
     decisions.note(log, ("desk", 1, 4), "anna", "bid", (), ())  # type: ignore[arg-type]
-    assert log.errors == ["a decision was not taken"]
+    assert log.errors == ["a subscriber to decisions failed"]
     assert len(list(decisions.of(""))) == 3

@@ -57,7 +57,9 @@ def test_a_score_is_a_number_of_any_type(kind: Any) -> None:
 def test_a_score_of_several_numbers_is_told_how_to_convert_it() -> None:
     _, unranked = best(lambda bid: np.array([bid.bid, 1.0])).rank([Bid(bidder="anna", bid=4.0)], None)
     assert isinstance(unranked["anna"], InvalidBid)
-    assert "score=array([4., 1.]): use a number; of an array one element: array[0].item()" in str(unranked["anna"])
+    assert "score=array([4., 1.]): use a number. To get one element of an array, write array[0].item()" in str(
+        unranked["anna"]
+    )
 
 
 def test_reputation_takes_numpys_numbers_and_one_name() -> None:

@@ -156,7 +156,7 @@ def test_importing_agentbus_sets_nothing_up() -> None:
 
 
 def test_no_such_level_is_named() -> None:
-    with pytest.raises(ConfigurationError, match="'loud' is no log level: use one of debug, info"):
+    with pytest.raises(ConfigurationError, match="'loud' is not a log level. Use one of debug, info"):
         logs.configure("loud")
 
 

@@ -46,7 +46,9 @@ def test_what_is_not_a_url_is_refused_without_quoting_it(url: str) -> None:
 
 @pytest.mark.parametrize("url", ["nats://h:99999", "nats://h:port", "a:1,nats://h:-1", "nats://u:sec/ret@h:1"])
 def test_a_wrong_port_is_named(url: str) -> None:
-    with pytest.raises(ConfigurationError, match="the port of a NATS URL is no number from 1 to 65535: write nats://"):
+    with pytest.raises(
+        ConfigurationError, match="the port of a NATS URL must be a number from 1 to 65535, as in nats://"
+    ):
         servers(Endpoint(url=url))
 
 

@@ -117,7 +117,7 @@ async def test_congestion_is_told_and_bounded(nats_server: NatsServer, connect: 
         transport.send("a", chunk)
         sent += len(chunk)
         assert sent < 32 * HIGH_WATER
-    with pytest.raises(NotConnected, match="took too little"):
+    with pytest.raises(NotConnected, match="accepted too little"):
         await transport.writable(timeout_s=0.2)
 
     def overfill() -> None:

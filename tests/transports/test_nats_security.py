@@ -72,7 +72,7 @@ async def test_row_tls_server_without_tls(connect: Connect) -> None:
     async with FakeBroker(info={"auth_required": True}) as broker:
         for options in ({}, {"tls": ssl.create_default_context()}):
             started = time.monotonic()
-            with pytest.raises(NotConnected, match=rf"{broker.where} offers no TLS: credentials were not sent"):
+            with pytest.raises(NotConnected, match=rf"{broker.where} offers no TLS, so the credentials were not sent"):
                 await connect(f"tls://user:secret@{broker.where}", **options)
             with pytest.raises(NotConnected, match="no TLS"):
                 await connect(f"nats://{broker.where}", tls=ssl.create_default_context(), user="u", password="secret")

@@ -106,5 +106,5 @@ def test_locks(tmp_path: Path) -> None:
 
 
 def test_a_folder_of_unprintable_name_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ServerFailed, match="can't spell"):
+    with pytest.raises(ServerFailed, match="unprintable characters"):
         make_private(tmp_path / "new\nline")

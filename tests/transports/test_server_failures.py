@@ -46,9 +46,9 @@ def test_the_variable_comes_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (None, "which is no file that can be run: correct it or unset it"),
-        ("echo hello", "is no nats-server"),
-        ("exit 3", "is no nats-server"),
+        (None, "which is not an executable file. Correct or unset"),
+        ("echo hello", "is not a nats-server"),
+        ("exit 3", "is not a nats-server"),
         ("echo 'nats-server: v2.13.9'", r"is version 2\.13\.9, 2\.14 is needed"),
     ],
 )
@@ -107,7 +107,7 @@ async def test_a_folder_that_lets_others_in_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "server" / "default"
     folder.mkdir(parents=True)
     folder.chmod(0o750)
-    with pytest.raises(ServerFailed, match=r"lets other users in .*run `chmod 700 .*/server/default`"):
+    with pytest.raises(ServerFailed, match=r"is accessible to other users .*Run `chmod 700 .*/server/default`"):
         await acquire(home=tmp_path)
     folder.chmod(0o700)
     async with await acquire(home=tmp_path):

@@ -87,7 +87,7 @@ async def test_an_address_that_is_not_ours_is_named(folder: Path) -> None:
 
 async def test_a_folder_in_use_is_named(folder: Path) -> None:
     async with await acquire(folder=folder):
-        with pytest.raises(ServerFailed, match=r"runs in .* already: end the programs that use it"):
+        with pytest.raises(ServerFailed, match=r"already running in .* Stop the programs that use it"):
             async with serve(folder, port=0):
                 pass
 

@@ -1,4 +1,4 @@
-"""The nats-server that comes with agentbus, and the transport over it."""
+"""The embedded nats-server that agentbus starts on demand, and the transport that connects to it."""
 
 from __future__ import annotations
 

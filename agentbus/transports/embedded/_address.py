@@ -1,4 +1,4 @@
-"""Where an embedded server listens and how to log in; and whether it answers."""
+"""The address and login of an embedded server, and a health check for it."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ _LINE_LIMIT = 1 << 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerAddress:
-    """A running server. The password is shown by no `repr`.
+    """The address and login of a running server. `repr` does not show the password.
 
     Attributes:
-        host, port: where it listens.
-        user, password: how to log in. A shared server has new ones each time it is started.
-        server_name: a name that this run of the server alone has; its INFO says it.
-        server_pid, guardian_pid: process ids.
-        machine: the host name of the machine it runs on.
+        host, port: The address on which the server listens.
+        user, password: The login. A shared server gets a new password on each start.
+        server_name: A name that is unique to this run of the server, and appears in its INFO message.
+        server_pid, guardian_pid: The process ids of the server and of its guardian process.
+        machine: The host name of the machine on which the server runs.
     """
 
     host: str
@@ -37,12 +37,12 @@ class ServerAddress:
 
     @property
     def url(self) -> str:
-        """Without user and password."""
+        """The URL of the server, without the user and password."""
         return f"nats://[{self.host}]:{self.port}" if ":" in self.host else f"nats://{self.host}:{self.port}"
 
 
 def read_address(folder: Path) -> ServerAddress | None:
-    """The address that a guardian has written, or None when no server is up."""
+    """Return the address that the guardian has written, or None if no server is running."""
     try:
         written: dict[str, Any] = json.loads((folder / ADDRESS).read_text("utf-8"))
         return ServerAddress(**written)
@@ -51,7 +51,7 @@ def read_address(folder: Path) -> ServerAddress | None:
 
 
 async def answers(address: ServerAddress) -> bool:
-    """Whether that very server greets, takes the password and answers a PING. The caller sets the deadline."""
+    """Whether this exact server accepts the login and replies to a PING. The caller must set a deadline."""
     try:
         reader, writer = await asyncio.open_connection(address.host, address.port, limit=_LINE_LIMIT)
     except OSError:
@@ -63,7 +63,7 @@ async def answers(address: ServerAddress) -> bool:
         login = {"user": address.user, "pass": address.password, "verbose": False, "pedantic": False, "name": "probe"}
         writer.write(b"CONNECT " + json.dumps(login).encode() + b"\r\nPING\r\n")
         return (await reader.readline()).startswith(b"PONG")
-    except (OSError, ValueError):  # ValueError: a line too long, or no JSON
+    except (OSError, ValueError):  # ValueError: the line is too long, or is not JSON
         return False
     finally:
         writer.close()

@@ -1,7 +1,9 @@
-"""The options, the folder and the configuration of an embedded nats-server. Pure, but for the environment.
+"""The options, the folder and the configuration file of an embedded nats-server.
 
-The configuration is in two files. ``server.conf``, written here, follows from options and folder alone and holds no
-secret. It includes ``run.conf``, which the guardian writes for each run: address, name, user and password.
+The configuration has two files. This module renders ``server.conf``, which depends only on the options and the folder,
+and contains no secrets. It includes ``run.conf``, which the guardian writes for each run with the address, name, user
+and password.
+
 Reference: https://docs.nats.io/running-a-nats-service/configuration
 """
 
@@ -29,19 +31,19 @@ class ServerOptions:
     """The options of an embedded server.
 
     Attributes:
-        max_payload: bytes, the largest message with its headers; 1 KiB to 64 MiB. Default 1 MiB.
-        sync_interval: how often JetStream has its files written to the disk itself, such as ``10s``; ``always``:
-            before each acknowledgement. Default none: nats-server's own, two minutes.
-        max_memory_bytes: the most memory for JetStream. Default none: that of nats-server, 3/4 of the memory.
-        max_store_bytes: the most disk space for JetStream. Default none: that of nats-server, 3/4 of the free space.
-        monitor_port: port on 127.0.0.1 of the HTTP monitoring, which asks for no password. Default none: off.
-        websocket_port: port on 127.0.0.1 of a websocket for web pages. Default none: off.
-        websocket_origins: the origins of the pages that may connect there, such as ``http://localhost:3000``. Default
-            none: any page that knows the password.
-        log_bytes: size at which the log is rotated; two old ones are kept.
+        max_payload: The maximum size of a message with its headers, from 1 KiB to 64 MiB. The default is 1 MiB.
+        sync_interval: How often JetStream syncs its files to disk, such as ``10s``. With ``always``, it syncs before
+            each acknowledgement. By default, nats-server syncs every two minutes.
+        max_memory_bytes: The memory limit of JetStream. By default, nats-server uses up to 3/4 of the memory.
+        max_store_bytes: The disk limit of JetStream. By default, nats-server uses up to 3/4 of the free space.
+        monitor_port: The port on 127.0.0.1 for HTTP monitoring, which needs no password. It is off by default.
+        websocket_port: The port on 127.0.0.1 for WebSocket connections from web pages. It is off by default.
+        websocket_origins: The origins of the pages that may connect, such as ``http://localhost:3000``. By default, any
+            page that knows the password may connect.
+        log_bytes: The size at which the log is rotated. Two old logs are kept.
 
     Raises:
-        ConfigurationError: a value is out of range.
+        ConfigurationError: A value is out of range.
     """
 
     max_payload: int = 1 << 20
@@ -57,7 +59,9 @@ class ServerOptions:
         if not 1 << 10 <= self.max_payload <= 1 << 26:
             raise ConfigurationError(f"max_payload is {self.max_payload}; it must be 1 KiB to 64 MiB")
         if self.sync_interval is not None and not _SYNC.fullmatch(self.sync_interval):
-            raise ConfigurationError(f"sync_interval is {self.sync_interval!r}; write 'always' or a duration as '10s'")
+            raise ConfigurationError(
+                f"sync_interval is {self.sync_interval!r}; write 'always' or a duration such as '10s'"
+            )
         if self.monitor_port is not None and not 0 < self.monitor_port < 1 << 16:
             raise ConfigurationError(f"monitor_port is {self.monitor_port}; it must be 1 to 65535")
         for name in ("max_memory_bytes", "max_store_bytes", "log_bytes"):
@@ -69,7 +73,7 @@ class ServerOptions:
 
 
 def render(options: ServerOptions, folder: Path) -> str:
-    """The text of ``server.conf``. JSON strings are valid strings of nats-server's configuration language."""
+    """Return the content of ``server.conf``. JSON strings are valid in nats-server's configuration language."""
     store: dict[str, str | int] = {"store_dir": str(folder / "jetstream")}
     if options.sync_interval is not None:
         store["sync_interval"] = options.sync_interval
@@ -94,10 +98,12 @@ def render(options: ServerOptions, folder: Path) -> str:
 
 
 def state_home(environment: Mapping[str, str] = os.environ) -> Path:
-    """Where agentbus keeps its state: AGENTBUS_HOME, else ``agentbus`` in XDG_STATE_HOME, else in ~/.local/state.
+    """Return the folder for agentbus's state.
+
+    This is ``$AGENTBUS_HOME``, or else ``$XDG_STATE_HOME/agentbus``, or else ``~/.local/state/agentbus``.
 
     Raises:
-        ConfigurationError: none of these is there.
+        ConfigurationError: Neither variable is set, and the user has no home folder.
     """
     if home := environment.get("AGENTBUS_HOME"):
         return Path(home).expanduser().absolute()
@@ -111,18 +117,20 @@ def state_home(environment: Mapping[str, str] = os.environ) -> Path:
 
 
 def server_folder(name: str = DEFAULT_NAME, *, home: Path | None = None) -> Path:
-    """The folder of the embedded server of that name. Raises `ConfigurationError` for an invalid name."""
+    """Return the folder of the named embedded server. Raises `ConfigurationError` for an invalid name."""
     if not _NAME.fullmatch(name):
-        raise ConfigurationError(f"{name!r} can't name an embedded server: use 1 to 64 letters, digits, '-' and '_'")
+        raise ConfigurationError(
+            f"{name!r} is not a valid name for an embedded server. Use 1 to 64 letters, digits, '-' and '_'"
+        )
     return (home or state_home()) / "server" / name
 
 
 def embedded_folder(url: str, *, home: Path | None = None) -> Path:
-    """The folder that ``embedded://``, ``embedded://NAME`` or ``embedded:///absolute/path`` means.
+    """Return the folder for ``embedded://``, ``embedded://NAME`` or ``embedded:///absolute/path``.
 
     Raises:
-        UnknownScheme: another scheme.
-        ConfigurationError: neither a name nor an absolute path, or both.
+        UnknownScheme: The URL has another scheme.
+        ConfigurationError: The URL has none of these forms.
     """
     if not url.startswith("embedded:"):
         raise UnknownScheme(f"{url!r} does not have the scheme of the embedded server, embedded://")

@@ -1,8 +1,8 @@
-"""An embedded nats-server in the foreground: for as long as a program that was started for it runs.
+"""An embedded nats-server that runs in the foreground, for as long as the program that started it.
 
-It stands in a folder as a shared server does, so that programs of this user that connect to ``embedded://`` with that
-folder's name use it, too. But it listens where it is told, its password stays the same, and it ends with its program,
-also after ``kill -9``. It always wants a password, whatever it listens on.
+It uses the same folder layout as a shared server, so the user's other programs can reach it through ``embedded://``.
+Unlike a shared server, it listens on a given address, keeps its password, and exits with its program, even after
+``kill -9``. It always requires a password, whatever address it listens on.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ _SHORTEST_PASSWORD = 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """How to log in to a foreground server. The password must have 8 characters or more.
+    """The login of a foreground server. The password must have at least 8 characters.
 
     Raises:
-        ConfigurationError: no user, or a password that is too short or can't be written down.
+        ConfigurationError: The user is empty, the password is too short, or either is not printable.
     """
 
     user: str
@@ -48,10 +48,10 @@ class Credentials:
 
     def __post_init__(self) -> None:
         if not self.user or not (self.user + self.password).isprintable():
-            raise ConfigurationError("a server's user and password must be printable, and the user not empty")
+            raise ConfigurationError("a server's user and password must be printable, and the user must not be empty")
         if len(self.password) < _SHORTEST_PASSWORD or self.password.startswith("$2"):
             raise ConfigurationError(
-                f"a server's password must have {_SHORTEST_PASSWORD} characters or more and not begin with '$2'"
+                f"a server's password must have {_SHORTEST_PASSWORD} characters or more and must not start with '$2'"
             )
 
     def __repr__(self) -> str:
@@ -62,10 +62,10 @@ class ForegroundServer:
     """A running foreground server.
 
     Attributes:
-        address: where it is, and how to log in.
-        folder: its data and all else.
-        config: the configuration that was generated for it.
-        log: where it logs.
+        address: The address and login of the server.
+        folder: The folder with the server's data, configuration and logs.
+        config: The generated configuration file.
+        log: The log file.
     """
 
     def __init__(self, folder: Path, address: ServerAddress, ended: asyncio.Future[None]) -> None:
@@ -76,7 +76,7 @@ class ForegroundServer:
         self._ended = ended
 
     async def wait(self) -> None:
-        """Waits, for ever if need be, until the server ends by itself, and raises `ServerFailed` then."""
+        """Wait without a timeout until the server exits unexpectedly, and then raise `ServerFailed`."""
         await asyncio.shield(self._ended)
         raise ServerFailed(failure_text(self.folder))
 
@@ -91,28 +91,31 @@ async def serve(
     credentials: Credentials | None = None,
     timeout_s: float = 10.0,
 ) -> AsyncGenerator[ForegroundServer]:
-    """Runs a server for as long as the context is open.
+    """Run a server for the duration of the ``async with`` block.
 
     Args:
-        folder: its folder. None: that of ``embedded://``.
-        host: the address to listen on. Beyond this machine the password goes over the network in the clear.
-        port: 0 for any free one.
-        options: None for the defaults.
-        credentials: None: those in the folder, made (and stored, mode 0600) if there are none.
-        timeout_s: seconds until it must be up.
+        folder: The server's folder. The default is the folder of ``embedded://``.
+        host: The address to listen on. Clients on other machines send the password unencrypted.
+        port: The port, or 0 for any free port.
+        options: The server's options, or None for the defaults.
+        credentials: The login. By default, it is read from the folder, or generated and stored there with mode 0600.
+        timeout_s: Seconds to wait for the server to start.
 
     Raises:
-        ServerFailed: the port is in use, the folder is, or the server does not come up; the text names the remedy.
-        ConfigurationError: a value that can't be.
+        ServerFailed: The port or the folder is in use, or the server did not start. The message names the remedy.
+        ConfigurationError: An argument is invalid.
     """
     if not 0 <= port < 1 << 16 or not host:
-        raise ConfigurationError(f"can't listen on port {port} of {host!r}: a port is 0 to 65535, a host not empty")
+        raise ConfigurationError(
+            f"can't listen on port {port} of {host!r}. The port must be 0 to 65535, and the host must not be empty."
+        )
     where = await asyncio.to_thread(make_private, folder or server_folder())
     login = credentials or stored_credentials(where)
     lock = try_lock(where / GUARDIAN_LOCK, shared=False)
     if lock is None:
         raise ServerFailed(
-            f"a server runs in {where} already: end the programs that use it, or give another folder, as by --data"
+            f"a server is already running in {where}. Stop the programs that use it, or choose another folder with "
+            "--data."
         )
     stamp = failure_stamp(where)
     config = render(options or ServerOptions(), where)
@@ -126,7 +129,7 @@ async def serve(
 
 
 def stored_credentials(folder: Path) -> Credentials:
-    """The credentials in the folder, made if there are none. Raises `ServerFailed` when they can't be read."""
+    """Read the credentials in the folder, or generate and store them. Raises `ServerFailed` if they are invalid."""
     path = folder / CREDENTIALS
     try:
         stored = json.loads(path.read_text("utf-8"))
@@ -136,7 +139,9 @@ def stored_credentials(folder: Path) -> Credentials:
         write_private(str(path), json.dumps({"user": made.user, "password": made.password}))
         return made
     except (ValueError, KeyError, TypeError, ConfigurationError) as error:
-        raise ServerFailed(f"{path} holds no user and password: delete it to have new ones made") from error
+        raise ServerFailed(
+            f"{path} does not contain a valid user and password. To generate new ones, delete it."
+        ) from error
 
 
 def _start(
@@ -159,7 +164,7 @@ def _start(
 
 
 def _watch(child: subprocess.Popen[bytes]) -> asyncio.Future[None]:
-    """Done when the guardian ends: it never writes to its standard output, so readable means closed."""
+    """Return a future for the guardian's exit. It never writes to standard output, so a readable pipe is closed."""
     assert child.stdout is not None
     loop, fd = asyncio.get_running_loop(), child.stdout.fileno()
     ended: asyncio.Future[None] = loop.create_future()
@@ -191,7 +196,7 @@ async def _up(
 
 
 async def _stop(child: subprocess.Popen[bytes], ended: asyncio.Future[None]) -> None:
-    """Closes the guardian's standard input, which tells it to stop its server and end."""
+    """Close the guardian's standard input, which makes it stop its server and exit."""
     assert child.stdin is not None
     assert child.stdout is not None
     with contextlib.suppress(BrokenPipeError):

@@ -1,4 +1,4 @@
-"""Starts a guardian, and reports why one has failed."""
+"""Starts the guardian process of an embedded server, and describes why a start failed."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _DETACH_S = 10.0
 _LOG_BYTES = 1 << 20
 _PASSED_ON = ("PATH", "HOME", "TMPDIR", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "PYTHONHOME")
 _PASSED_ON_TO_GO = ("GOMAXPROCS", "GOMEMLIMIT", "GOGC")
-"""A guardian outlives its starter: it gets only the variables that it needs, and no secrets."""
+"""A guardian outlives the process that starts it, so it gets only the variables that it needs, and no secrets."""
 
 
 def start_guardian(folder: Path, lock: FileLock, config: str) -> None:
-    """Starts a detached guardian for a shared server and hands it the folder's `lock`. Blocks some 60 ms.
+    """Start a detached guardian for a shared server, and pass it the folder's `lock`. This blocks for about 60 ms.
 
-    It has then begun to work; whether it succeeds shows in ``address.json`` or, by `failure_stamp`, as a failure.
+    The guardian then writes ``address.json`` if it succeeds, and changes `failure_stamp` if it fails.
 
     Raises:
-        ServerFailed: no nats-server found, or the guardian can't be started.
+        ServerFailed: No nats-server was found, or the guardian cannot be started.
     """
     try:
         binary = str(find_server())
@@ -62,10 +62,10 @@ def start_guardian(folder: Path, lock: FileLock, config: str) -> None:
 
 
 def spawn(folder: Path, lock: FileLock, plan: Plan, *, stdout: int) -> subprocess.Popen[bytes]:
-    """Starts a guardian and writes it its plan. It inherits nothing else but the lock.
+    """Start a guardian process, and send it its plan. The lock is the only descriptor that it inherits.
 
     Raises:
-        ServerFailed: the interpreter can't be started.
+        ServerFailed: The Python interpreter cannot be started.
     """
     environment = {name: os.environ[name] for name in _PASSED_ON + _PASSED_ON_TO_GO if name in os.environ}
     script = str(Path(guardian.__file__))
@@ -90,14 +90,14 @@ def spawn(folder: Path, lock: FileLock, plan: Plan, *, stdout: int) -> subproces
     finally:
         os.close(output)
     assert child.stdin is not None
-    with contextlib.suppress(BrokenPipeError):  # it ended at once: its exit code tells
+    with contextlib.suppress(BrokenPipeError):  # it exited at once, which its exit code reports
         child.stdin.write(json.dumps(plan).encode() + b"\n")
         child.stdin.flush()
     return child
 
 
 def failure_stamp(folder: Path) -> tuple[int, int] | None:
-    """Changes when a guardian gives up."""
+    """Return a value that changes whenever a guardian gives up."""
     try:
         status = (folder / FAILURE).stat()
     except FileNotFoundError:
@@ -106,17 +106,18 @@ def failure_stamp(folder: Path) -> tuple[int, int] | None:
 
 
 def failure_text(folder: Path) -> str:
-    """The error of a guardian that gave up, with the end of the server's log."""
+    """Return the error of a guardian that gave up, with the end of the server's log."""
     said = (folder / FAILURE).read_text("utf-8", "replace")
-    return f"the embedded server in {folder} can't be had: {said}"
+    return f"the embedded server in {folder} is not available: {said}"
 
 
 def late_text(folder: Path, address: ServerAddress | None, timeout_s: float) -> str:
-    """Why there is still no server after `timeout_s`, as far as can be told."""
+    """Describe why there is still no server after `timeout_s`."""
     here = socket.gethostname()
     if address is not None and address.machine != here:
         return (
-            f"{folder} is in use by machine {address.machine!r}, this is {here!r}: set AGENTBUS_HOME to a local folder"
+            f"{folder} is in use by machine {address.machine!r}, but this machine is {here!r}. To fix this, set "
+            "AGENTBUS_HOME to a local folder"
         )
     state = f"process {address.server_pid} at {address.url} does not answer" if address else "it is not up yet"
     tail = log_tail(str(folder))

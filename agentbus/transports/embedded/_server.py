@@ -1,12 +1,12 @@
-"""The embedded nats-server: one for each user and name, shared by processes, and stopped with the last of them.
+"""The shared embedded nats-server. There is one for each user and name, and it stops after its last client process.
 
-A process that uses a server holds the shared lock ``users.lock`` in the server's folder and does nothing else: a
-detached *guardian* (`guardian`) runs the server, starts it again when it dies, and stops it when no process
-holds the lock any more, however the users ended. If the guardian dies too, the next `EmbeddedServer.ensure` of any user
-starts another, on the same data and, if it is still free, on the same port.
+A process that uses a server only holds a shared lock on ``users.lock`` in the server's folder. A detached guardian
+process (`_server_guardian`) runs the server, restarts it when it dies, and stops it when no process holds the lock,
+however those processes ended. If the guardian dies too, the next call to `EmbeddedServer.ensure` starts another
+guardian with the same data and, if it is still free, the same port.
 
-The server listens on 127.0.0.1 only and wants a password, which is new for each run and stands in files of mode 0600
-in a folder of mode 0700, nowhere else. Unix only: on Windows run a nats-server and pass its URL.
+The server listens only on 127.0.0.1 and requires a password. The password changes with each run, and is stored only in
+files of mode 0600 in a folder of mode 0700. This works only on Unix. On Windows, run a nats-server and pass its URL.
 """
 
 from __future__ import annotations
@@ -36,18 +36,21 @@ async def acquire(
     options: ServerOptions | None = None,
     timeout_s: float = 10.0,
 ) -> EmbeddedServer:
-    """A share in the server of that name; it is up and answers. Release it, or use it as an async context manager.
+    """Start or join the named server, and return a handle once the server responds.
+
+    Release the handle when you are done, or use it as an async context manager.
 
     Args:
-        name: ``[A-Za-z0-9][A-Za-z0-9_-]*``, at most 64 characters. Each name has its own data, which stays.
-        home: in place of `config.state_home`.
-        folder: the server's own folder, in place of one by name.
-        options: for the server, should this be its first user. None: those it runs with, or else the defaults.
-        timeout_s: seconds.
+        name: Up to 64 characters that match ``[A-Za-z0-9][A-Za-z0-9_-]*``. Each name has its own persistent data.
+        home: The state folder to use instead of the default.
+        folder: The server's folder, instead of a folder derived from `name`.
+        options: The options to use if this call starts the server. None accepts the options of a running server, and
+            otherwise uses the defaults.
+        timeout_s: The timeout in seconds.
 
     Raises:
-        ServerFailed: no server within the time, or it can't be had. The text holds the end of the server's log.
-        ConfigurationError: not a name, or the server runs already, with other options.
+        ServerFailed: The server failed or did not start in time. The message contains the end of its log.
+        ConfigurationError: The name is invalid, or the server is already running with other options.
     """
     where = await asyncio.to_thread(make_private, folder or server_folder(name, home=home))
     deadline = asyncio.get_running_loop().time() + timeout_s
@@ -68,19 +71,19 @@ async def acquire(
 async def acquire_url(
     url: str, *, home: Path | None = None, options: ServerOptions | None = None, timeout_s: float = 10.0
 ) -> EmbeddedServer:
-    """`acquire` for ``embedded://``, ``embedded://NAME`` or ``embedded:///absolute/path``.
+    """Call `acquire` for ``embedded://``, ``embedded://NAME`` or ``embedded:///absolute/path``.
 
     Raises:
-        UnknownScheme: another scheme.
-        ServerFailed, ConfigurationError: as `acquire`.
+        UnknownScheme: The URL has another scheme.
+        ServerFailed, ConfigurationError: See `acquire`.
     """
     return await acquire(folder=embedded_folder(url, home=home), options=options, timeout_s=timeout_s)
 
 
 class EmbeddedServer:
-    """This process's share in an embedded server. Get one with `acquire`; the server stays while it is held.
+    """A handle that keeps an embedded server running. Get one with `acquire`.
 
-    Bound to the process: in a child made by `os.fork` it is released, and the child acquires its own.
+    The handle belongs to one process. It is released in a child of `os.fork`, which must acquire its own handle.
     """
 
     def __init__(self, folder: Path, users: FileLock, options: ServerOptions | None) -> None:
@@ -92,23 +95,24 @@ class EmbeddedServer:
 
     @property
     def folder(self) -> Path:
-        """The server's folder: data, log and configuration."""
+        """The folder with the server's data, log and configuration."""
         return self._folder
 
     @property
     def address(self) -> ServerAddress:
-        """Where the server was at the last `ensure`. Raises `ServerFailed` if it never was."""
+        """The address that the last `ensure` found. Raises `ServerFailed` if `ensure` has never succeeded."""
         if self._address is None:
             raise ServerFailed(f"the embedded server in {self._folder} has not been reached yet: await ensure() first")
         return self._address
 
     async def ensure(self, *, timeout_s: float = 10.0) -> ServerAddress:
-        """The address of a server that has just answered, started again if need be. Call it before each connect:
-        after the server was started again, password and maybe port are others.
+        """Restart the server if necessary, and return its address once it responds.
+
+        Call this before each connection attempt, because a restart changes the password and may change the port.
 
         Raises:
-            ServerFailed: no server within the time, or it can't be had; with the end of its log.
-            ConfigurationError: a server runs already, with other options than those asked for.
+            ServerFailed: The server failed or did not start in time. The message contains the end of its log.
+            ConfigurationError: The server is already running with other options.
         """
         stamp = failure_stamp(self._folder)
         address: ServerAddress | None = None
@@ -130,7 +134,7 @@ class EmbeddedServer:
         return address
 
     def release(self) -> None:
-        """Gives the share back. The server stops soon after the last one did. A second call does nothing."""
+        """Release the handle. The server stops soon after its last handle is released. A second call does nothing."""
         self._users.release()
 
     async def __aenter__(self) -> Self:
@@ -142,7 +146,7 @@ class EmbeddedServer:
         self.release()
 
     async def _keep_lock(self) -> None:
-        """Takes the lock again if its file was removed. Raises `ServerFailed` after a release or a fork."""
+        """Take the lock again if its file was removed. Raises `ServerFailed` after a release or a fork."""
         _ = self._users.fd
         if not self._users.held:
             make_private(self._folder)
@@ -156,18 +160,18 @@ class EmbeddedServer:
             await asyncio.to_thread(start_guardian, self._folder, lock, config)
 
     def _check_options(self) -> None:
-        """Stores the options of the server, for the process that has to start it again."""
+        """Check the running server's options, and remember them in case this process has to restart the server."""
         config = (self._folder / CONFIG).read_text("utf-8")
         if self._options is not None and config != render(self._options, self._folder):
             raise ConfigurationError(
-                f"the embedded server in {self._folder} runs already, with other options than {self._options}: "
-                "use another name, or end the programs that use it"
+                f"the embedded server in {self._folder} is already running with other options than {self._options}. "
+                "Use another name, or stop the programs that use it."
             )
         self._config = config
 
 
 async def _share(folder: Path) -> FileLock:
-    """The shared lock. It is free but for instants, and while a server without users is being stopped."""
+    """Wait for the shared lock. The guardian blocks it only briefly, or while it stops an unused server."""
     while True:
         lock = try_lock(folder / USERS_LOCK, shared=True)
         if lock is not None:

@@ -1,28 +1,28 @@
-"""The guardian: a small process that owns one nats-server, and outlives the process that started it.
+"""The guardian: a small supervisor process that owns one nats-server, and outlives the process that started it.
 
-It is run as a script by its path (``python -I -S guardian.py FOLDER LOCK_FD``), so it must not import anything
-of agentbus, and little of the standard library: it is up in some 20 ms. Its plan comes as one JSON line on its
-standard input, so no secret is ever in an argument or in the environment.
+It runs as a script (``python -I -S _server_guardian.py FOLDER LOCK_FD``), and starts in about 20 ms. It must therefore
+not import the agentbus package, and imports little of the standard library. It reads its plan as one JSON line from
+standard input, so that no secret appears in its arguments or environment.
 
 Invariants:
 
-* **One guardian for each folder.** The starter takes ``guardian.lock``, and the guardian inherits it. So there is no
-  guardian if the lock is free, and the kernel guarantees that.
-* **One server for each store.** The nats-server inherits ``server.lock``, whose text is its process id. Where the
-  kernel does not kill it together with its guardian (Linux does), the next guardian finds the lock held, and kills it.
-* **No server without users.** In a shared folder users hold ``users.lock`` shared. The guardian that can take it
-  exclusively keeps it, stops the server and ends; a newcomer waits at that lock until the old server is gone. In the
-  foreground the one user is the other end of the standard input.
-* **Each run of a shared nats-server has a new password.** If another program takes the port of a dead server, and a
-  client sends it a password, that password is worthless.
-* ``address.json`` exists only while its server answers.
+* **There is one guardian for each folder.** The starting process takes ``guardian.lock``, and the guardian inherits it.
+  The kernel thus guarantees that there is no guardian if the lock is free.
+* **There is one server for each store.** The nats-server inherits ``server.lock``, which contains its process id. Linux
+  kills the server together with its guardian. On other systems, the next guardian finds the lock held and kills the
+  server.
+* **No server runs without users.** Users of a shared server hold a shared lock on ``users.lock``. When the guardian can
+  take that lock exclusively, it keeps the lock, stops the server and exits. A new user waits for the lock until the old
+  server is gone. In the foreground, the only user is the process at the other end of standard input.
+* **Each run of a shared server has a new password.** If another program takes the port of a dead server and receives a
+  client's password, that password is worthless.
+* ``address.json`` exists only while its server responds.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import json
 import os
 import select
@@ -31,12 +31,22 @@ import socket
 import sys
 import time
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # `typing` itself costs as much as all else here
+TYPE_CHECKING = False  # importing `typing` would double the start-up time
+if TYPE_CHECKING or __package__:
+    from ..._backoff import backoff_s
+    from ..._file_operations import is_file_at, open_locked, replace_file, unlock
+    from ..._file_operations import lock as lock_file
+else:  # The script loads these two self-contained modules directly from the package's folder.
+    sys.path.append(os.path.normpath(os.path.join(__file__, "..", "..", "..")))
+    from _backoff import backoff_s
+    from _file_operations import is_file_at, open_locked, replace_file, unlock
+    from _file_operations import lock as lock_file
+
+if TYPE_CHECKING:
     from typing import TypedDict
 
     class Plan(TypedDict):
-        """The starter's instructions. `port` 0: any free one. Empty `password`: a new one for each run."""
+        """The guardian's instructions. Port 0 means any free port, and an empty password is generated for each run."""
 
         binary: str
         foreground: bool
@@ -52,34 +62,30 @@ CONFIG, RUN_CONFIG, ADDRESS, FAILURE = "server.conf", "run.conf", "address.json"
 LOG, OLD_LOG, OUTPUT, GUARDIAN_LOG = "server.log", "server.log.old", "server.out", "guardian.log"
 
 GRACE_S = 1.0
-"""How long a shared server stays after its last user left, for a next one to find it."""
+"""Seconds for which a shared server stays up after its last user has left, so that the next user can reuse it."""
 POLL_S, START_POLL_S = 0.25, 0.01
 START_S = 120.0
-"""A server whose store takes longer than this to open is given up. Its users have deadlines of their own."""
+"""The guardian gives up if the server takes longer than this to open its store. Users have their own deadlines."""
 STOP_S = 3.0
 ORPHAN_S = 5.0
 MAX_FAILED_STARTS = 3
 SETTLED_S = 5.0
-"""A server that ran this long is started again at once; one that dies younger, after a growing pause."""
+"""A server that ran at least this long is restarted at once. Otherwise it is restarted with exponential backoff."""
 TAIL_BYTES = 2000
 PORTS = range(15_000, 32_000)
-"""Below the ports that kernels give to outgoing connections. So none of these takes the port while the server is away,
-and no client that reconnects repeatedly connects to itself."""
+"""Ports below the kernel's ephemeral range.
+
+No outgoing connection takes such a port while the server is down, and a reconnecting client cannot connect to itself.
+"""
 
 
 def write_private(path: str, text: str) -> None:
-    """Replaces a file by one that only its owner may read, in one step."""
-    temporary = f"{path}.{os.getpid()}.tmp"
-    with contextlib.suppress(FileNotFoundError):
-        os.unlink(temporary)
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(fd, "w", encoding="utf-8") as file:
-        file.write(text)
-    os.replace(temporary, path)
+    """Atomically replace a file with one that only its owner can read."""
+    replace_file(path, text.encode(), sync=False)
 
 
 def log_tail(folder: str) -> str:
-    """The end of the server's output or, if there is none, of its log; without its password."""
+    """Return the end of the server's output, or of its log if there is no output. The password is masked."""
     text = _end_of(os.path.join(folder, OUTPUT)) or _end_of(os.path.join(folder, LOG))
     with contextlib.suppress(OSError, ValueError, KeyError):
         with open(os.path.join(folder, RUN_CONFIG), encoding="utf-8") as file:
@@ -98,20 +104,12 @@ def _end_of(path: str) -> str:
 
 
 def try_lock(path: str) -> int | None:
-    """A descriptor that holds the file's lock exclusively, or None if another process holds it."""
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        os.close(fd)
-        if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
-            raise
-        return None
-    return fd
+    """Return a descriptor that holds an exclusive lock on the file, or None if another process holds the lock."""
+    return open_locked(path)
 
 
 def free_port(host: str, preferred: int) -> int:
-    """`preferred` if it is not 0 and can be listened on, else some port that can."""
+    """Return `preferred` if it is free and not 0, and otherwise another free port."""
     draws = (PORTS[int.from_bytes(os.urandom(4), "big") % len(PORTS)] for _ in range(64))
     for port in filter(None, (preferred, *draws)):
         with contextlib.suppress(OSError):
@@ -121,7 +119,7 @@ def free_port(host: str, preferred: int) -> int:
 
 
 def listen_once(host: str, port: int) -> int:
-    """Listens and stops at once: raises the `OSError` that a server would meet. Returns the port."""
+    """Listen briefly, and return the port. Raises the `OSError` that a server would get."""
     family, _, _, _, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     with socket.socket(family, socket.SOCK_STREAM) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -131,12 +129,12 @@ def listen_once(host: str, port: int) -> int:
 
 
 def reachable(host: str) -> str:
-    """The address at which this machine reaches a server that listens on `host`."""
+    """Return the address at which this machine can reach a server that listens on `host`."""
     return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
 
 
 class GuardianError(Exception):
-    """The server can't be had. The text is for the user."""
+    """The guardian cannot keep the server running. The message is shown to the user."""
 
 
 class Guardian:
@@ -156,7 +154,7 @@ class Guardian:
         self._wake_read, self._wake_write = os.pipe()
 
     def run(self) -> None:
-        """Runs until the server has no users any more, or can't be started."""
+        """Run until the server has no users, or cannot be started."""
         self._listen_to_signals()
         try:
             while not self._stopping and not self._abandoned():
@@ -167,7 +165,7 @@ class Guardian:
 
     def _listen_to_signals(self) -> None:
         def heard(number: int, _frame: object) -> None:
-            self._stopping = self._stopping or number != signal.SIGCHLD  # which needs but the wake-up
+            self._stopping = self._stopping or number != signal.SIGCHLD  # SIGCHLD only wakes the loop
 
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         os.set_blocking(self._wake_read, False)
@@ -187,24 +185,19 @@ class Guardian:
             self._stopping = True
 
     def _abandoned(self) -> bool:
-        """Whether the server had no users for `GRACE_S`. If so, `users.lock` stays taken, so that none can come."""
+        """Whether the server has had no users for `GRACE_S`. If so, ``users.lock`` stays locked against new users."""
         if self._plan["foreground"]:
             return False
-        try:
-            if os.stat(USERS_LOCK).st_ino != os.fstat(self._users).st_ino:
-                return True
-        except FileNotFoundError:  # the folder was removed
+        if not is_file_at(self._users, USERS_LOCK):  # the folder was removed
             return True
-        try:
-            fcntl.flock(self._users, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not lock_file(self._users):
             self._alone_since = 0.0
             return False
         now = time.monotonic()
         self._alone_since = self._alone_since or now
         if now - self._alone_since >= GRACE_S:
             return True
-        fcntl.flock(self._users, fcntl.LOCK_UN)
+        unlock(self._users)
         return False
 
     def _step(self, now: float) -> None:
@@ -243,7 +236,7 @@ class Guardian:
         os.close(lock)
 
     def _reap_orphan(self, now: float) -> None:
-        """Kills the server of a guardian that is dead. The lock proves that the process id is still its own."""
+        """Kill the server of a dead guardian. The held lock proves that the process id still belongs to that server."""
         self._orphan_since = self._orphan_since or now
         if now - self._orphan_since > ORPHAN_S:
             raise GuardianError(
@@ -274,10 +267,10 @@ class Guardian:
             if self._failures >= MAX_FAILED_STARTS:
                 raise GuardianError(f"nats-server ended instead of listening, {self._failures} times")
         settled = was_ready and age > SETTLED_S
-        self._start_after = now + (0.0 if settled else min(2.0, 0.05 * 2 ** (self._failures - 1)))
+        self._start_after = now + (0.0 if settled else backoff_s(self._failures - 1, 0.05, 2.0))
 
     def _answers(self) -> bool:
-        """Whether the server at the port says that it is ours."""
+        """Whether the server on the port reports the name that this guardian gave it."""
         try:
             with socket.create_connection((reachable(self._plan["host"]), self._port), timeout=0.5) as link:
                 said = b""
@@ -318,7 +311,10 @@ class Guardian:
 
 
 def last_port() -> int:
-    """The port of a server that was not stopped, for clients that still try there; 0 for none. Removes the traces."""
+    """Return the port of a server that crashed, because clients still try it, or 0 if there was no such server.
+
+    This also removes the stale address file and rotates the log.
+    """
     with contextlib.suppress(FileNotFoundError):
         os.replace(LOG, OLD_LOG)
     try:
@@ -331,16 +327,17 @@ def last_port() -> int:
 
 
 def launch(binary: str, lock: int) -> int:
-    """Starts nats-server, with a lock that it keeps for life, in a process group of its own. Returns its process id.
+    """Start nats-server in its own process group, with a lock that it holds until it exits. Return its process id.
 
-    A plain fork is safe here: this process has one thread. The group is for a binary that is a wrapper.
+    A plain fork is safe, because this process has one thread. The process group covers binaries that are wrapper
+    scripts.
     """
     guardian = os.getpid()
     output = os.open(OUTPUT, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     pid = os.fork()
     if pid:
         os.close(output)
-        with contextlib.suppress(OSError):  # whichever of the two comes first; too late is as good
+        with contextlib.suppress(OSError):  # parent and child both set the group, and the later call may fail
             os.setpgid(pid, pid)
         return pid
     try:
@@ -361,7 +358,7 @@ def launch(binary: str, lock: int) -> int:
 
 
 def die_with_parent(parent: int) -> None:
-    """Has the kernel kill this process when its parent dies, where there is a kernel that does."""
+    """Make the kernel kill this process when its parent dies. This works only on Linux."""
     if sys.platform != "linux":
         return
     with contextlib.suppress(ImportError, OSError, AttributeError):
@@ -374,14 +371,14 @@ def die_with_parent(parent: int) -> None:
 
 
 def main(folder: str, lock: int) -> None:
-    """Runs a guardian whose `guardian.lock` is the descriptor `lock`, detached unless its plan says otherwise."""
+    """Run a guardian, detached unless its plan says otherwise. `lock` is the descriptor of ``guardian.lock``."""
     os.chdir(folder)
     os.umask(0o077)
     os.set_inheritable(lock, False)
     plan: Plan = json.loads(sys.stdin.buffer.readline())
     guardian = Guardian(plan)
     if not plan["foreground"]:
-        if os.fork():  # by now no stale address is left to be read
+        if os.fork():  # any stale address file has been removed by now
             os._exit(0)
         null = os.open(os.devnull, os.O_RDONLY)
         os.dup2(null, 0)

@@ -1,7 +1,7 @@
-"""The transport over the embedded nats-server: a share in the server, and a NATS link to wherever it is.
+"""The transport for ``embedded://``, which keeps the embedded nats-server running and connects to it.
 
-The server is asked for before every attempt to connect, so that one that died is started again and one that moved is
-found.
+The server's address is resolved before every connection attempt. This restarts a server that has died, and finds a
+server whose port has changed.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ ANYWHERE = "nats://127.0.0.1"
 
 
 class EmbeddedTransport(NatsTransport):
-    """`agentbus.transport.Transport` over this user's own nats-server.
+    """A transport that connects to this user's embedded nats-server.
 
     Args:
-        where: the rest of the URL after ``embedded://``: nothing, a name, or an absolute path.
-        name: of this connection.
+        where: The part of the URL after ``embedded://``, which is empty, a name or an absolute path.
+        name: The name of the connection.
     """
 
     def __init__(self, where: str, *, name: str = "agentbus") -> None:
@@ -31,11 +31,10 @@ class EmbeddedTransport(NatsTransport):
 
     @property
     def url(self) -> str:
-        """See `Transport.url`."""
         return self._where
 
     async def connect(self, *, timeout_s: float = 10.0, watcher: LinkWatcher | None = None) -> None:
-        """See `Transport.connect`. Starts the server if it isn't there. Raises `ServerFailed` as well."""
+        """Start the server if necessary, and connect to it. See `Transport.connect`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         if self._server is None:
@@ -46,7 +45,7 @@ class EmbeddedTransport(NatsTransport):
                     await super().connect(timeout_s=max(0.1, deadline - loop.time()), watcher=watcher)
                     return
                 except Unauthorized:
-                    # Each start of the server has a new password: it was started again in between.
+                    # The server was restarted in the meantime, and has a new password.
                     if loop.time() >= deadline:
                         raise
         except BaseException:
@@ -55,7 +54,7 @@ class EmbeddedTransport(NatsTransport):
             raise
 
     async def close(self, *, timeout_s: float = 1.0) -> None:
-        """See `Transport.close`. Gives the share in the server back."""
+        """Close the connection, and release the server. See `Transport.close`."""
         try:
             await super().close(timeout_s=timeout_s)
         finally:

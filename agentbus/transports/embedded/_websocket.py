@@ -13,20 +13,20 @@ _ORIGIN = re.compile(r"https?://[^/\s?#@]+")
 def websocket(
     port: int, origins: Sequence[str] = (), *, host: str = "127.0.0.1", tls: Mapping[str, object] | None = None
 ) -> dict[str, object]:
-    """nats-server's settings of a websocket.
+    """Return the nats-server settings of a WebSocket listener for web pages.
 
     Args:
-        port: 1 to 65535.
-        origins: those of the web pages that may connect, ``http://localhost:3000``; empty for any. Who connects must
-            log in all the same, and programs other than browsers send no origin.
-        host: the address to listen on.
-        tls: the server's certificate; None for a websocket in the clear, which is for loopback.
+        port: The port, from 1 to 65535.
+        origins: The origins of the pages that may connect, such as ``http://localhost:3000``, or empty for any origin.
+            Clients must still log in, and programs other than browsers send no origin.
+        host: The address to listen on.
+        tls: The server's certificate settings. None disables TLS, which is meant for loopback.
 
     Raises:
-        ConfigurationError: a value that can't be.
+        ConfigurationError: The port or an origin is invalid.
     """
     if not 0 < port < 1 << 16:
-        raise ConfigurationError(f"a websocket on port {port}: use 1 to 65535")
+        raise ConfigurationError(f"a websocket cannot listen on port {port}. Use a port from 1 to 65535.")
     for origin in origins:
         if not _ORIGIN.fullmatch(origin):
             raise ConfigurationError(

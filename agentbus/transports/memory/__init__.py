@@ -1,4 +1,4 @@
-"""The transport within a process, and its broker, which can simulate faults."""
+"""The transport for ``memory://``, and its in-process broker, which can simulate faults."""
 
 from __future__ import annotations
 

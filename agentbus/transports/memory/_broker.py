@@ -1,8 +1,8 @@
-"""The in-memory broker as its users see it: connections, faults, and brokers shared by name.
+"""The public interface of the in-memory broker: connections, fault injection, and brokers that are shared by name.
 
-Invariants: time comes from the running event loop, random numbers from the given generator, and order from the order of
-arrival. So the same seed gives the same history. A broker with a name belongs to one event loop, and ends with it.
-Reference: `agentbus.transport` for the behavior without faults.
+Time comes from the running event loop, randomness from the given generator, and message order from the order of
+arrival. The same seed therefore gives the same history. A named broker belongs to one event loop, and ends with that
+loop. Without faults, the broker behaves as `agentbus.transport` describes.
 """
 
 from __future__ import annotations
@@ -24,35 +24,38 @@ _named: WeakKeyDictionary[asyncio.AbstractEventLoop, dict[str, MemoryBroker]] = 
 
 
 class Connection(Protocol):
-    """The broker's interface of a transport."""
+    """The callbacks through which the broker notifies a transport."""
 
     @property
     def link(self) -> Link: ...
 
     def link_lost(self, reason: str) -> None:
-        """The broker has stopped."""
+        """Called when the broker has stopped."""
         ...
 
     def link_back(self) -> None:
-        """The broker is there again: register all interest, then be connected."""
+        """Called when the broker is back.
+
+        The transport must restore its subscriptions before it counts as connected.
+        """
         ...
 
     def vanish(self) -> None:
-        """The process has died: close without notifications."""
+        """Simulate the death of the process, by closing without any notifications."""
         ...
 
 
 class MemoryBroker:
-    """A broker in this process, for the connections of one event loop.
+    """An in-process broker for the connections of one event loop.
 
     Args:
-        name: the part after ``memory://``.
-        rng: the source of random numbers, for queue members, faults and reconnects. By default seeded by the system.
-        max_payload: bytes of body and headers that one message may have.
-        max_waiting: the most bytes that may wait for one connection in either direction. Beyond it, messages to it are
-            dropped and counted ("slow consumer"), and messages from it are refused with `NotConnected`.
-        reconnect_s: the least and the most seconds after `start_broker` until a connection is back.
-        on_event: called with each event, in order. It slows every message down.
+        name: The part of the URL after ``memory://``.
+        rng: The source of randomness for queue groups, faults and reconnects. By default, the system seeds it.
+        max_payload: The maximum size of a message's body and headers, in bytes.
+        max_waiting: The maximum number of bytes that may be queued for one connection in each direction. Beyond it,
+            incoming messages are dropped and counted as "slow consumer", and sending raises `NotConnected`.
+        reconnect_s: The minimum and maximum seconds from `start_broker` until a connection is restored.
+        on_event: Called with each event, in order. It slows down every message.
     """
 
     def __init__(
@@ -79,7 +82,7 @@ class MemoryBroker:
 
     @classmethod
     def named(cls, name: str) -> MemoryBroker:
-        """The broker that ``memory://NAME`` means in the running loop."""
+        """Return the broker for ``memory://NAME`` in the running event loop."""
         for loop in [loop for loop in _named if loop.is_closed()]:
             del _named[loop]
         brokers = _named.setdefault(asyncio.get_running_loop(), {})
@@ -95,19 +98,19 @@ class MemoryBroker:
     # For transports.
 
     def new_name(self) -> str:
-        """A name for a connection that was given none."""
+        """Generate a name for a connection that has none."""
         self._names += 1
         return f"connection-{self._names}"
 
     def new_interest(
         self, link: Link, pattern: str, queue: str, receiver: Receiver, forget: Callable[[Interest], None]
     ) -> Interest:
-        """Makes an interest; the connection adds it to the routes when its link is up."""
+        """Create a subscription. The transport adds it to the routes while it is connected."""
         self._subscriptions += 1
         return Interest(link, self._subscriptions, pattern, queue, receiver, forget)
 
     def admit(self, connection: Connection) -> None:
-        """Takes a connection in; its link is up."""
+        """Register a connection, and mark it as connected."""
         link = connection.link
         self._connections[link] = connection
         link.up = True
@@ -115,14 +118,14 @@ class MemoryBroker:
         self.exchange.jobs_changed()
 
     def dismiss(self, link: Link, reason: str) -> None:
-        """Forgets a connection. Its unsettled deliveries are due again after their ack_wait."""
+        """Remove a connection. Its unsettled jobs are redelivered after their ``ack_wait_s``."""
         if self._connections.pop(link, None) is not None:
             self._network.cut(link, reason)
             self._network.tell("close", link.name, why=reason)
         self.exchange.detach(link)
 
     async def changed(self) -> None:
-        """Returns at the next `start_broker`, `partition` or `heal`."""
+        """Wait for the next `start_broker`, `partition` or `heal`."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = None
         try:
@@ -140,52 +143,53 @@ class MemoryBroker:
         duplicate: float = 0.0,
         reorder: float = 0.0,
     ) -> None:
-        """Sets the faults between two members, of all links of one member, or, without members, of all links.
+        """Set the faults between two members, on all links of one member, or on all links if no member is given.
 
-        A member is a connection's name, or ``broker``: its links carry stored messages. The most specific rule wins.
-        Raises `ConfigurationError`; see `LinkFaults`.
+        A member is the name of a connection, or ``broker``, whose links carry stored messages. The most specific rule
+        wins. Raises `ConfigurationError` for an invalid delay or probability.
         """
         faults = LinkFaults(delay_s=delay_s, loss=loss, duplicate=duplicate, reorder=reorder)
         self._network.weather.link(members, faults)
         self._network.tell("link", "-".join(members), why=repr(faults))
 
     def partition(self, *groups: Collection[str]) -> None:
-        """Cuts groups of members off from one another, silently, in place of any partition before.
+        """Silently disconnect groups of members from one another. This replaces any earlier partition.
 
-        Members are names of connections, and ``broker``. Members that are not named reach all others; but a single
-        group is cut off from all that are not in it. Raises `ConfigurationError`: a name in two groups.
+        A member is the name of a connection, or ``broker``. With several groups, members that are not listed can reach
+        everybody. A single group is cut off from all other members. Raises `ConfigurationError` if a name is in two
+        groups.
         """
         self._network.weather.partition(groups)
         self._network.tell("partition", BROKER, why=" | ".join(",".join(sorted(group)) for group in groups))
         self._changed()
 
     def heal(self) -> None:
-        """Ends the partition; the links' faults stay."""
+        """End the partition. Link faults remain."""
         self._network.weather.heal()
         self._network.tell("heal", BROKER)
         self._changed()
         self._reconnect(0.0, 0.0)
 
     def freeze(self, name: str) -> None:
-        """Nothing moves on a connection until `thaw`; up to `max_waiting` bytes wait each way."""
+        """Pause all traffic of a connection until `thaw`. Up to `max_waiting` bytes are queued in each direction."""
         for link in self._links(name):
             self._network.freeze(link)
             self._network.tell("freeze", link.name)
 
     def thaw(self, name: str) -> None:
-        """Waiting messages go on, in order, from the next turn of the event loop."""
+        """Resume the traffic of a frozen connection, in order, from the next loop iteration."""
         for link in self._links(name):
             self._network.tell("thaw", link.name)
             self.exchange.thaw(link)
 
     def crash(self, name: str) -> None:
-        """A connection ends at once. Its unsettled deliveries are due again after their ack_wait."""
+        """End a connection at once. Its unsettled jobs are redelivered after their ``ack_wait_s``."""
         for link in self._links(name):
             self._network.tell("crash", link.name)
             self._connections[link].vanish()
 
     def stop_broker(self) -> None:
-        """All links go down; live messages under way are lost, streams and the consumers' positions are kept."""
+        """Disconnect everybody. Live messages in flight are lost, but streams and consumer positions are kept."""
         if not self.running:
             return
         self._network.tell("stop", BROKER)
@@ -195,7 +199,7 @@ class MemoryBroker:
             connection.link_lost("the broker has stopped")
 
     def start_broker(self) -> None:
-        """The broker is there again; connections come back after `reconnect_s`, with their subscriptions."""
+        """Start the broker again. Connections and their subscriptions are restored after `reconnect_s`."""
         if self.running:
             return
         self.exchange.running = True
@@ -205,7 +209,10 @@ class MemoryBroker:
 
     @property
     def dropped(self) -> dict[str, int]:
-        """How many messages faults have dropped, by reason. Each connection's own are in `MemoryTransport.link`."""
+        """The number of messages that faults have dropped, by reason.
+
+        `MemoryTransport.link` has per-connection counts.
+        """
         return dict(self._network.dropped)
 
     def _reconnect(self, low_s: float, high_s: float) -> None:
@@ -220,7 +227,7 @@ class MemoryBroker:
         links = [link for link in self._connections if link.name == name]
         if not links:
             known = ", ".join(link.name for link in self._connections) or "none"
-            raise ConfigurationError(f"no connection {name!r} at this broker; there are: {known}")
+            raise ConfigurationError(f"no connection {name!r} at this broker. The connections are: {known}")
         return links
 
     def _changed(self) -> None:

@@ -1,8 +1,7 @@
-"""The broker's end of one connection, and the events for its observer.
+"""The in-memory broker's end of a connection, and the observer that receives the broker's events.
 
-Invariants: the bytes that wait for a link in either direction are counted, and never exceed the broker's limit; further
-messages are dropped and counted. A link that is down stays down; a connection that comes back is up again by the
-broker.
+The bytes that are queued for a connection are counted in each direction, and never exceed the broker's limit. Further
+messages are dropped and counted. Only the broker can mark a disconnected connection as connected again.
 """
 
 from __future__ import annotations
@@ -14,52 +13,52 @@ from typing import Protocol
 from .._interface import Headers
 
 BROKER = "broker"
-"""The name by which faults mean the broker itself."""
+"""The member name that refers to the broker itself in fault rules."""
 
 
 MESSAGE_BYTES = 64
-"""Bytes that a message counts in a queue beside its body and headers."""
+"""The bytes that a queued message counts in addition to its body and headers."""
 
 
 def header_bytes(headers: Headers) -> int:
-    """Bytes that headers take on a NATS wire: a version line, a line for each, an empty line."""
+    """Return the size of headers in the NATS protocol: a version line, one line per header, and an empty line."""
     return 12 + sum(len(name.encode()) + len(value.encode()) + 4 for name, value in headers.items())
 
 
 class Observer(Protocol):
-    """Told of everything that happens at a broker, in order. Must not raise."""
+    """Receives every event of a broker, in order. It must not raise."""
 
     def __call__(self, kind: str, source: str, target: str, subject: str, body: bytes, reason: str) -> None:
-        """One event.
+        """Handle one event.
 
         Args:
-            kind: ``send``, ``deliver``, ``drop``, ``store``, ``job``, ``settle``, or a change of the broker or its
-                network: ``link``, ``partition``, ``heal``, ``freeze``, ``thaw``, ``crash``, ``stop``, ``start``,
-                ``connect``, ``close``.
-            source: the connection's name, or ``broker``.
-            target: as `source`; empty for a send, whose targets are not known yet.
-            subject: of the message.
-            body: of the message.
-            reason: the reason of a drop, or the change.
+            kind: For messages, ``send``, ``deliver``, ``drop``, ``store``, ``job`` or ``settle``. For changes to the
+                broker or its network, ``link``, ``partition``, ``heal``, ``freeze``, ``thaw``, ``crash``, ``stop``,
+                ``start``, ``connect`` or ``close``.
+            source: The name of a connection, or ``broker``.
+            target: Like `source`. It is empty for a send, whose targets are not known yet.
+            subject: The subject of the message.
+            body: The body of the message.
+            reason: The reason for a drop, or a description of the change.
         """
         ...
 
 
 class Link:
-    """The broker's view of one connection.
+    """The broker's state for one connection.
 
     Attributes:
-        name: identifies it in faults; several links may have one name, one after the other.
-        up: whether the broker counts it as connected.
-        frozen: whether messages in both directions wait.
-        waiting_in: bytes under way to the connection.
-        queued: bytes that the connection has sent in this turn of the loop.
-        waiting_out: bytes that the connection has sent, held because it is frozen.
-        held_in, held_out: the messages that wait for the thaw.
-        last_due: loop time at which the last message under way arrives.
-        dropped: messages to or from it that were dropped, by reason.
-        receiver_failures: how often one of its receivers raised.
-        next_log_s: loop time from which on another failure is logged.
+        name: The name in fault rules. Successive connections may have the same name.
+        up: Whether the broker considers it connected.
+        frozen: Whether traffic is paused in both directions.
+        waiting_in: The bytes in flight to the connection.
+        queued: The bytes that the connection has sent in this loop iteration.
+        waiting_out: The bytes that the connection has sent while frozen.
+        held_in, held_out: The messages that are waiting for the thaw.
+        last_due: The loop time at which the last message in flight arrives.
+        dropped: The number of dropped messages to or from the connection, by reason.
+        receiver_failures: The number of exceptions that its receivers have raised.
+        next_log_s: The loop time after which the next receiver failure is logged.
     """
 
     __slots__ = (
@@ -95,7 +94,7 @@ class Link:
         self.dropped[reason] = self.dropped.get(reason, 0) + 1
 
     def cut(self) -> None:
-        """Down, and empty."""
+        """Mark the connection as disconnected, and discard its queues."""
         self.up = False
         self.frozen = False
         self.waiting_in = self.waiting_out = 0

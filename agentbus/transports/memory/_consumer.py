@@ -1,8 +1,10 @@
-"""A consumer in memory: a position in a stream, the pulls from it, and the unsettled deliveries.
+"""An in-memory pull consumer: its position in a stream, its subscriptions, and its unsettled deliveries.
 
-Pure: time is an argument, in seconds of the loop; `dispatch` returns the next deliveries. Invariants: a message is at
-most once among the unsettled; none is skipped; redeliveries go before new messages; pulls take turns, each up to its
-limit. Reference: JetStream pull consumers with explicit acknowledgement.
+The consumer does no I/O. It takes the loop time as an argument, and `dispatch` returns the next deliveries. A message
+has at most one unsettled delivery, and no message is skipped. Redeliveries come before new messages. Subscriptions are
+served round-robin, each up to its limit.
+
+Reference: JetStream pull consumers with explicit acknowledgement.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from ._stream import Entry, MemoryStream
 
 
 class Settlement(Enum):
-    """The outcome of a delivery."""
+    """The ways in which a worker can respond to a delivery."""
 
     ACK = "ack"
     RETRY = "retry"
@@ -30,7 +32,7 @@ class Settlement(Enum):
 
 
 class Pull:
-    """One running consumption, with up to `limit` unsettled jobs. Its user stops it with this object."""
+    """One worker's subscription to a consumer, with up to `limit` unsettled jobs. Implements `Consumption`."""
 
     __slots__ = ("active", "consumer", "in_flight", "limit", "link", "receiver")
 
@@ -43,7 +45,7 @@ class Pull:
         self.receiver = receiver
 
     def stop(self) -> None:
-        """Stops pulling; unsettled jobs can still be settled."""
+        """Stop pulling. Unsettled jobs can still be settled."""
         if self.active:
             self.active = False
             self.consumer.pulls.remove(self)
@@ -51,7 +53,7 @@ class Pull:
 
 @dataclass(slots=True, eq=False)
 class Delivery:
-    """One delivery that is not settled. `deadline`: loop time at which it is due again."""
+    """An unsettled delivery. `deadline` is the loop time at which the message is redelivered."""
 
     pull: Pull
     entry: Entry
@@ -60,7 +62,7 @@ class Delivery:
 
 
 class MemoryConsumer:
-    """The state of one consumer. `pulls` are the running consumptions, the next in turn first."""
+    """The state of one consumer. `pulls` lists its subscriptions in round-robin order."""
 
     def __init__(self, spec: ConsumerSpec, stream: MemoryStream) -> None:
         self.spec = spec
@@ -79,7 +81,7 @@ class MemoryConsumer:
         return Position(self._delivered, sum(1 for _ in self.stream.since(self.spec.filters, self._delivered)))
 
     def dispatch(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Delivery]:
-        """The deliveries for now, as long as a pull on a reachable link has room."""
+        """Yield the deliveries that are due, while a reachable subscription has capacity."""
         self.stream.prune(now)
         while (pull := self._turn(reachable)) is not None:
             found = self._next(now)
@@ -95,7 +97,7 @@ class MemoryConsumer:
             yield delivery
 
     def settle(self, delivery: Delivery, settlement: Settlement, delay_s: float, now: float) -> None:
-        """Settles. A delivery whose time was over can still be acknowledged or discarded, nothing else."""
+        """Settle a delivery. An expired delivery can only be acknowledged or discarded."""
         sequence = delivery.entry.sequence
         current = self._unsettled.get(sequence)
         if settlement in (Settlement.ACK, Settlement.DISCARD):
@@ -110,7 +112,7 @@ class MemoryConsumer:
             self._deliver_again(delivery, now + delay_s, now)
 
     def expire(self, now: float) -> None:
-        """Queues messages that are due again."""
+        """Queue the messages whose redelivery is due."""
         while self._timers and self._timers[0][0] <= now:
             _, _, sequence, delivery = heappop(self._timers)
             if delivery is None:
@@ -124,7 +126,7 @@ class MemoryConsumer:
                 self._deliver_again(delivery, now, now)
 
     def next_deadline(self) -> float | None:
-        """Loop time at which `expire` has work, or None."""
+        """Return the loop time at which `expire` next has work, or None."""
         timers = self._timers
         while timers:
             due, _, sequence, delivery = timers[0]

@@ -11,7 +11,7 @@ Settle = Callable[[Delivery, Settlement, float], None]
 
 
 class MemoryJob:
-    """See `agentbus.transport.Job`."""
+    """One delivery of a stored message. Implements `agentbus.transport.Job`."""
 
     __slots__ = ("_delivery", "_settle", "_settled", "attempt")
 
@@ -43,19 +43,15 @@ class MemoryJob:
         return self._delivery.entry.stored_at
 
     def ack(self) -> None:
-        """Done."""
         self._finish(Settlement.ACK)
 
     def retry(self, delay_s: float = 0.0) -> None:
-        """Not done: again, not before `delay_s` seconds."""
         self._finish(Settlement.RETRY, delay_s)
 
     def discard(self) -> None:
-        """Given up."""
         self._finish(Settlement.DISCARD)
 
     def progress(self) -> None:
-        """Still at it."""
         if not self._settled:
             self._settle(self._delivery, Settlement.PROGRESS, 0.0)
 

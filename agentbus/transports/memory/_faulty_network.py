@@ -1,8 +1,16 @@
-"""The way of messages with faults or an observer: delays, holds and drops them.
+"""The simulated network of the in-memory broker, which delays, drops, duplicates, reorders and partitions messages.
 
-Invariants: messages between two members arrive in the order they were sent, but for reordered ones; nothing is under
-way to a link that is down; each drop is counted on a link and told to the observer with its reason. Without faults and
-observer the broker does not come here.
+The broker bypasses this module if there are no faults and no observer.
+
+Invariants:
+
+* All randomness comes from one generator and is drawn in message order, so the same seed gives the same faults. Nothing
+  is drawn if there are no faults.
+* A message arrives only if its sender, its receiver and the broker can reach one another both when it is sent and when
+  it arrives.
+* Messages between two members arrive in order, unless they are deliberately reordered.
+* Nothing is in flight to a disconnected connection.
+* Each drop is counted on a connection, and reported to the observer with its reason.
 """
 
 from __future__ import annotations
@@ -19,7 +27,7 @@ from ._link_faults import LinkFaults, Weather
 
 @dataclass(frozen=True, slots=True)
 class Parcel:
-    """A message under way to a connection. `kind`: the event for the observer when `receive` is called."""
+    """A message in flight to a connection. `kind` is the event that the observer gets when `receive` is called."""
 
     kind: str
     source: str
@@ -31,10 +39,10 @@ class Parcel:
 
 
 class Network:
-    """All that is under way from the broker to the connections.
+    """Holds the messages in flight from the broker to its connections, and applies faults to them.
 
     Attributes:
-        calm: whether messages can be delivered without coming here: no faults, no observer, nothing left under way.
+        calm: Whether messages can bypass the network, because there are no faults, no observer and nothing in flight.
     """
 
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
@@ -53,21 +61,21 @@ class Network:
 
     @property
     def next_due(self) -> float | None:
-        """Loop time of the next arrival."""
+        """The loop time of the next arrival, or None."""
         return self._under_way[0][0] if self._under_way else None
 
     def enter(
         self, link: Link, subject: str, body: bytes, size: int, loss: bool, at_broker: Callable[[], None]
     ) -> None:
-        """Sends a message from a connection to the broker: calls `at_broker`, now or after a thaw, or drops it.
+        """Send a message from a connection to the broker. It is handled now, handled after a thaw, or dropped.
 
         Args:
-            link: of the connection.
-            subject: for the observer.
-            body: for the observer.
-            size: its bytes while it is held.
-            loss: whether the link's loss applies here, as its way ends at the broker.
-            at_broker: handles it at the broker.
+            link: The sending connection.
+            subject: The subject, for the observer.
+            body: The body, for the observer.
+            size: The bytes that the message occupies while it is held.
+            loss: Whether to apply the link's loss rate here, because the broker is the final destination.
+            at_broker: Handles the message at the broker.
         """
         if link.frozen:
             if link.waiting_out + size > self._max_waiting:
@@ -83,7 +91,7 @@ class Network:
             at_broker()
 
     def carry(self, parcel: Parcel, now: float, *, live: bool, loss: bool = True) -> None:
-        """Sends a parcel on its way from the broker. `live`: it can be duplicated and reordered."""
+        """Send a message from the broker to a connection. Only `live` messages can be duplicated or reordered."""
         weather, target = self.weather, parcel.target
         if weather.apart(parcel.source, target.name):
             self._drop_parcel("partition", parcel)
@@ -101,7 +109,7 @@ class Network:
             self._push(parcel, faults, now, late=live and weather.happens(faults.reorder))
 
     def release(self, now: float) -> None:
-        """Delivers all that has arrived by now."""
+        """Deliver all messages that are due."""
         under_way = self._under_way
         while under_way and under_way[0][0] <= now:
             parcel = heappop(under_way)[2]
@@ -116,14 +124,14 @@ class Network:
             self._changed()
 
     def freeze(self, link: Link) -> None:
-        """Nothing moves on this link until the thaw."""
+        """Pause all traffic of a connection until `thaw`."""
         if not link.frozen:
             link.frozen = True
             self.frozen += 1
             self._changed()
 
     def thaw(self, link: Link) -> None:
-        """Held messages go on, in order: first incoming, then outgoing ones."""
+        """Release a connection's held messages in order, incoming messages first."""
         if not link.frozen:
             return
         link.frozen = False
@@ -137,7 +145,7 @@ class Network:
             go_on()
 
     def cut(self, link: Link, reason: str) -> None:
-        """The link goes down. Messages that are held or under way are dropped."""
+        """Disconnect a connection, and drop its messages that are held or in flight."""
         self.frozen -= link.frozen
         lost = [item[2] for item in self._under_way if item[2].target is link]
         for parcel in lost:
@@ -150,7 +158,7 @@ class Network:
         self._changed()
 
     def drop(self, reason: str, link: Link, source: str, target: str, subject: str, body: bytes) -> None:
-        """Counts a drop on a link, and tells the observer."""
+        """Count a dropped message, and report it to the observer."""
         link.count_drop(reason)
         self.dropped[reason] = self.dropped.get(reason, 0) + 1
         self.tell("drop", source, target, subject, body, reason)
@@ -158,7 +166,7 @@ class Network:
     def tell(
         self, kind: str, source: str, target: str = "", subject: str = "", body: bytes = b"", why: str = ""
     ) -> None:
-        """Tells the observer, if there is one."""
+        """Report an event to the observer, if there is one."""
         if self.observer is not None:
             self.observer(kind, source, target, subject, body, why)
 
@@ -166,7 +174,7 @@ class Network:
         due = now + self.weather.delay(faults)
         pair = (parcel.source, parcel.target)
         if parcel.source == BROKER:
-            # Answers of the broker must not overtake earlier deliveries: flush depends on that.
+            # Replies from the broker must not overtake earlier deliveries, because `flush` depends on that order.
             due = max(due, parcel.target.last_due)
         elif late:
             due = max(due, self._latest.get(pair, 0.0)) + self.weather.lateness(faults)

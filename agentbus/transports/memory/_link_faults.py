@@ -15,21 +15,21 @@ from ...errors import ConfigurationError
 from ._connection import BROKER
 
 REORDER_S = 0.01
-"""Seconds by which a reordered message is late, at most, on a link without delay."""
+"""The maximum extra delay of a reordered message on a link without delay, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkFaults:
-    """The faults of a link.
+    """The faults of one link.
 
     Attributes:
-        delay_s: least and most seconds from sender to receiver; drawn evenly for each message. Order is kept.
-        loss: probability that a message is dropped.
-        duplicate: probability that a live message arrives twice.
-        reorder: probability that a live message is late, and others overtake it.
+        delay_s: The minimum and maximum latency in seconds, drawn uniformly for each message. Order is preserved.
+        loss: The probability that a message is dropped.
+        duplicate: The probability that a live message arrives twice.
+        reorder: The probability that a live message is delayed, so that other messages overtake it.
 
     Raises:
-        ConfigurationError: a delay below zero or the wrong way round, or a probability outside 0 to 1.
+        ConfigurationError: A delay is negative, the minimum exceeds the maximum, or a probability is not from 0 to 1.
     """
 
     delay_s: tuple[float, float] = (0.0, 0.0)
@@ -40,7 +40,7 @@ class LinkFaults:
     def __post_init__(self) -> None:
         low, high = self.delay_s
         if not 0.0 <= low <= high:
-            raise ConfigurationError(f"delay_s={self.delay_s}: write (least, most) in seconds, from 0 upwards")
+            raise ConfigurationError(f"delay_s={self.delay_s}: write (minimum, maximum) in seconds, both at least 0")
         for name in ("loss", "duplicate", "reorder"):
             if not 0.0 <= getattr(self, name) <= 1.0:
                 raise ConfigurationError(f"{name}={getattr(self, name)}: write a probability from 0 to 1")
@@ -50,8 +50,7 @@ NO_FAULTS = LinkFaults()
 
 
 class Weather:
-    """The faults that hold now. `calm`: there are none, and every message passes at once. `on_change`: called when they
-    have changed."""
+    """The current link faults and partition. `calm` is true if there are none. `on_change` is called on each change."""
 
     def __init__(self, rng: Random, on_change: Callable[[], None]) -> None:
         self.rng = rng
@@ -62,8 +61,10 @@ class Weather:
         self._links: dict[tuple[str, ...], LinkFaults] = {}
 
     def link(self, members: tuple[str, ...], faults: LinkFaults) -> None:
-        """Sets the faults between two members, of all links of one, or of all. `NO_FAULTS` for one or two members is
-        kept, as an exception from the wider rule."""
+        """Set the faults between two members, on all links of one member, or on all links.
+
+        `NO_FAULTS` for one or two members is stored as an exception to the rule for all links.
+        """
         if len(members) > 2:
             raise ConfigurationError(f"a link has at most two ends, not {members}")
         key = tuple(sorted(members))
@@ -74,8 +75,10 @@ class Weather:
         self._changed()
 
     def partition(self, groups: tuple[Collection[str], ...]) -> None:
-        """Cuts groups off from one another. Members that are not named reach all others; but a single group is cut off
-        from all that are not in it. The broker is on all sides unless a group names it."""
+        """Disconnect groups from one another. See `MemoryBroker.partition`.
+
+        The broker is reachable from every side, unless a group contains it.
+        """
         self._groups = {}
         for index, group in enumerate(groups):
             for name in sorted(group):
@@ -86,18 +89,18 @@ class Weather:
         self._changed()
 
     def heal(self) -> None:
-        """Ends the partition; the links' faults stay."""
+        """End the partition. Link faults remain."""
         self._groups = {}
         self._changed()
 
     def apart(self, one: str, other: str) -> bool:
-        """Whether a partition lies between two members or between either and the broker."""
+        """Whether a partition separates two members from each other, or either of them from the broker."""
         if not self._groups:
             return False
         return self._parted(one, other) or self._parted(one, BROKER) or self._parted(BROKER, other)
 
     def between(self, one: str, other: str) -> LinkFaults:
-        """The faults between two members: of the pair, else of either's links, else of all."""
+        """Return the most specific faults for two members: those of the pair, of either member, or of all links."""
         links = self._links
         if not links:
             return NO_FAULTS
@@ -109,16 +112,16 @@ class Weather:
         return links.get((), NO_FAULTS)
 
     def happens(self, probability: float) -> bool:
-        """Draws, unless there is nothing to draw."""
+        """Return True with the given probability. A probability of 0 draws no random number."""
         return probability > 0.0 and self.rng.random() < probability
 
     def delay(self, faults: LinkFaults) -> float:
-        """Seconds that one message takes."""
+        """Draw the latency of one message, in seconds."""
         low, high = faults.delay_s
         return low if low == high else self.rng.uniform(low, high)
 
     def lateness(self, faults: LinkFaults) -> float:
-        """Seconds that a reordered message is late beyond its delay."""
+        """Draw the extra delay of a reordered message, in seconds."""
         return self.rng.uniform(0.0, faults.delay_s[1] or REORDER_S)
 
     def _changed(self) -> None:

@@ -1,8 +1,10 @@
-"""The followers of a stream in memory: their positions, and the messages under way.
+"""The in-memory implementation of `Transport.follow`, which delivers a stream in order over a lossy network.
 
-Pure: time is an argument, in seconds of the loop. Invariants: `arrived` grows, one message at a time, each the next one
-of the stream that the filters match; missing messages are sent again after `RESEND_S`, from the first missing
-one. No message is looked at twice, but to send it again. Reference: JetStream's ordered consumers (NATS ADR-17).
+The follower does no I/O, and takes the loop time as an argument. It accepts only the next message that matches its
+filters. If a message is missing after `RESEND_S`, it resends from that message on. It scans each message only once,
+except to resend it.
+
+Reference: JetStream's ordered consumers (NATS ADR-17).
 """
 
 from __future__ import annotations
@@ -16,14 +18,14 @@ from ._connection import Link
 from ._stream import Entry, MemoryStream
 
 RESEND_S = 1.0
-"""Seconds after which missing messages are sent again."""
+"""Seconds after which missing messages are resent."""
 WINDOW = 256
-"""Messages under way to one follower, and sent to it in one turn of the event loop."""
+"""The maximum number of messages in flight to one follower, and of messages sent to it in one loop iteration."""
 
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """A message on its way. `before`: the sequence of the one it follows on."""
+    """A message in flight to a follower. `before` is the sequence number of the message that must precede it."""
 
     following: Following
     message: StoredMessage
@@ -31,7 +33,7 @@ class Told:
 
 
 class Following:
-    """One running follower. Its user stops it with this object."""
+    """The position and send window of one follower. Implements `Consumption`."""
 
     def __init__(
         self,
@@ -54,7 +56,7 @@ class Following:
 
     @property
     def behind(self) -> bool:
-        """Whether there is more to look at, and room for it."""
+        """Whether there are unscanned messages, and the window has room for them."""
         return self in self._all and self._looked < self._stream.last_sequence and self._under_way < WINDOW
 
     def stop(self) -> None:
@@ -62,7 +64,7 @@ class Following:
         self._all.pop(self, None)
 
     def arrived(self, told: Told) -> bool:
-        """Whether a message that came is the next one; then it counts as received."""
+        """Accept a message and return True if it is the next one in order."""
         if self not in self._all or not self.link.up or told.before != self._arrived:
             return False
         self._arrived = told.message.sequence
@@ -71,12 +73,12 @@ class Following:
         return True
 
     def wait(self, now: float) -> None:
-        """It can't be reached: postpones the messages that are due."""
+        """Postpone a due resend, because the follower is unreachable."""
         if self.deadline is not None and self.deadline <= now:
             self.deadline = now + RESEND_S
 
     def dispatch(self, now: float) -> Iterator[Told]:
-        """The messages to send now, or again: at most `WINDOW` of them."""
+        """Yield up to `WINDOW` messages to send or resend now."""
         if self.deadline is not None and self.deadline <= now:
             self._sent, self._under_way, self.deadline = self._arrived, 0, None
             self._looked = self._arrived
@@ -101,7 +103,7 @@ class Following:
 
 
 def message_of(entry: Entry | None) -> StoredMessage | None:
-    """An entry as its readers see it."""
+    """Convert a stream entry to the message that readers get."""
     return (
         None
         if entry is None

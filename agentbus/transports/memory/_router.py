@@ -1,8 +1,13 @@
-"""The core of the in-memory broker: routes the messages of a turn of the event loop to their receivers.
+"""The core of the in-memory broker, which routes the messages of each loop iteration to their receivers.
 
-Invariants: no message is delivered within a call of a transport's methods. The messages of one turn are delivered, in
-the order of sending, by one callback in the next. Without faults and observer a message costs no task, timer or heap
-entry. No reference to a loop is kept. Reference: nats-server's routing, one server without accounts.
+Invariants:
+
+* No message is delivered during a call to a transport's method.
+* One callback in the next loop iteration delivers all messages of this iteration, in the order in which they were sent.
+* Without faults and an observer, a message needs no task, timer or heap entry.
+* The router keeps no strong reference to an event loop.
+
+Reference: the routing of a single nats-server without accounts.
 """
 
 from __future__ import annotations
@@ -42,24 +47,25 @@ from ._subscription_trie import Interest, Route, Routes
 log = get_logger("agentbus.memory")
 
 LOG_EVERY_S = 1.0
-"""Seconds between two log lines about receivers of one connection that raise; all are counted."""
+"""The minimum seconds between two log lines about failed receivers of one connection. All failures are counted."""
 Message = tuple[Link, str, bytes, str, Headers | None]
 Control = tuple[int, Link, bool, bool, Callable[[], None]]
-"""After how many messages of the turn, whose, whether the link's loss applies, whether no fault does, what to do."""
+"""An operation at the broker: its position among the iteration's messages, its connection, whether loss applies,
+whether it bypasses all faults, and the function to call."""
 
 
 class Exchange:
-    """Live messages, and jobs, between links.
+    """Routes live messages and jobs between the connections of one broker.
 
     Attributes:
-        running: false while the broker is stopped.
-        routes: the subscriptions of all links.
-        network: the faults, and the messages under way.
+        running: False while the broker is stopped.
+        routes: The subscriptions of all connections.
+        network: The faults, and the messages in flight.
     """
 
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
         self.running = True
-        self._context = copy_context()  # so that receivers do not run with the context variables of a sender
+        self._context = copy_context()  # receivers must not inherit a sender's context variables
         self.routes = Routes()
         self.network = Network(rng, max_waiting, observer)
         self._rng = rng
@@ -72,10 +78,10 @@ class Exchange:
         self._loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         self._timer: tuple[float, ref[asyncio.TimerHandle]] | None = None
 
-    # Messages of links.
+    # Messages from connections.
 
     def accept(self, message: Message, size: int) -> None:
-        """Takes one live message; it is delivered in the next turn."""
+        """Queue a live message for delivery in the next loop iteration."""
         link = message[0]
         if not link.queued:
             self._senders.append(link)
@@ -85,13 +91,13 @@ class Exchange:
             self._schedule()
 
     def control(self, link: Link, at_broker: Callable[[], None], *, loss: bool = False, surely: bool = False) -> None:
-        """Has something done at the broker, after all that the link has sent before. `surely`: whatever the faults."""
+        """Run an operation at the broker after the connection's earlier messages. `surely` bypasses all faults."""
         self._controls.append((len(self._queue), link, loss, surely, at_broker))
         if not self._scheduled:
             self._schedule()
 
     def answer(self, link: Link, arrived: Callable[[], None], *, loss: bool = False) -> None:
-        """Has something done at the connection, after all that was delivered to it before."""
+        """Run a callback at the connection, after all earlier deliveries to it."""
         if self.network.calm:
             arrived()
         else:
@@ -99,40 +105,42 @@ class Exchange:
             self.network.carry(parcel, _now(), live=False, loss=loss)
 
     def reachable(self, link: Link) -> bool:
-        """Whether broker and connection reach one another now."""
+        """Whether the connection can currently reach the broker."""
         return self.running and not self.network.weather.apart(link.name, BROKER)
 
     def thaw(self, link: Link) -> None:
-        """Continues, in the next turn, with the messages that wait for a frozen link."""
+        """Release the held messages of a frozen connection in the next loop iteration."""
         asyncio.get_running_loop().call_soon(self._thaw, link)
 
     def stop(self) -> None:
-        """Loses all that is live."""
+        """Stop the broker, and discard all live messages and subscriptions."""
         self.running = False
         self._queue.clear()
         self._controls.clear()
         self.routes.clear()
 
-    # The durable side, to be called from `control`.
+    # Durable operations, which must be called through `control`.
 
     def ensure_stream(self, spec: StreamSpec) -> None:
-        """Makes or changes a stream. Raises `StorageFailed`."""
+        """Create or update a stream. Raises `StorageFailed`."""
         self._storage.ensure_stream(spec, _now())
         self.routes.set_streams(self._storage.streams)
         self.jobs_changed()
 
     def store(self, link: Link, batch: Sequence[tuple[str, bytes, Headers]]) -> tuple[Stored, ...]:
-        """Stores messages, all of them or none, and delivers them to live subscribers. Empty: no stream takes
-        them. Raises `StorageFailed`."""
+        """Store messages atomically, and deliver them to live subscribers.
+
+        Returns an empty tuple if no stream captures them. Raises `StorageFailed`.
+        """
         routes = [self.routes.find(subject) for subject, _, _ in batch]
         streams = {stream.spec.name: stream for route in routes for stream in route.streams}
         if not streams:
             return ()
         (stream, *others) = streams.values()
         if others or not all(route.streams for route in routes):
-            raise StorageFailed("a batch is for one stream: its subjects are of several, or of none")
+            raise StorageFailed("all subjects of a batch must belong to one stream")
         if len(batch) > 1 and not stream.spec.batches:
-            raise StorageFailed(f"stream {stream.spec.name} takes no batches: make it with batches=True")
+            raise StorageFailed(f"stream {stream.spec.name} does not accept batches. Create it with batches=True")
         stored = stream.store([_append(*message) for message in batch], _now())
         for (subject, body, headers), one, route in zip(batch, stored, routes, strict=True):
             self.network.tell("store", link.name, stream.spec.name, subject, body, str(one.sequence))
@@ -182,24 +190,24 @@ class Exchange:
         return following
 
     def attach(self, spec: ConsumerSpec, link: Link, receiver: Callable[[Job], None]) -> Pull:
-        """Begins a consumption. Raises `StorageFailed`."""
+        """Subscribe a connection to a consumer. Raises `StorageFailed`."""
         pull = self._storage.attach(spec, link, receiver)
         self.jobs_changed()
         return pull
 
     def detach(self, link: Link) -> None:
-        """Ends all consumptions of a link."""
+        """Stop all consumers and followers of a connection."""
         self._storage.detach(link)
         self.jobs_changed()
 
     def settle(self, delivery: Delivery, settlement: Settlement, delay_s: float) -> None:
-        """A connection's word on a job; lost when its link is down."""
+        """Send a job's settlement to the broker. It is lost if the connection is down."""
         link = delivery.pull.link
         if link.up:
             self.control(link, partial(self._settle, delivery, settlement, delay_s), loss=True)
 
     def jobs_changed(self) -> None:
-        """Looks for jobs to deliver at the end of this turn."""
+        """Schedule a check for jobs to deliver."""
         self._jobs_due = True
         if not self._scheduled:
             self._schedule()
@@ -208,7 +216,7 @@ class Exchange:
         self.network.thaw(link)
         self.jobs_changed()
 
-    # Each turn.
+    # The work of each loop iteration.
 
     def _schedule(self) -> None:
         self._scheduled = True
@@ -308,7 +316,7 @@ class Exchange:
     # Streams and jobs.
 
     def _record_live(self, message: Message, route: Route) -> None:
-        """A live message to a stream's subject is stored too, and answered, as JetStream does."""
+        """Store and acknowledge a live message to a stream's subject, as JetStream does."""
         link, subject, body, reply, headers = message
         (stream,) = route.streams
         try:
@@ -353,7 +361,7 @@ class Exchange:
             parcel = Parcel("follow", BROKER, link, message.subject, message.body, size, arrived)
             self.network.carry(parcel, now, live=False)
         if told is not None and self._storage.behind():
-            self.jobs_changed()  # in the next turn, so that other work has its own
+            self.jobs_changed()  # continue in the next loop iteration, so that other work can run
 
     def _can_pull(self, link: Link) -> bool:
         return link.up and self.reachable(link)
@@ -379,7 +387,7 @@ class Exchange:
         if told.following.behind:  # its window was full, and has room again
             self.jobs_changed()
 
-    # The one timer: the next arrival, or the next redelivery.
+    # A single timer serves the next arrival or the next redelivery.
 
     def _set_timer(self) -> None:
         arrival, redelivery = self.network.next_due, self._storage.next_deadline() if self.running else None
@@ -401,7 +409,7 @@ class Exchange:
 
 
 def _append(subject: str, body: bytes, headers: Headers | None) -> Append:
-    """The options for storing a message, from its headers."""
+    """Read the storage options of a message from its headers."""
     marks = headers or {}
     expected, ttl = marks.get(EXPECTED), marks.get(TTL)
     return Append(

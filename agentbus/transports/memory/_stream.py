@@ -1,9 +1,9 @@
-"""A stream in memory: numbered messages, the limits that drop the oldest, and the ids that it remembers.
+"""An in-memory stream with retention limits, deduplication, compare-and-set and atomic batches.
 
-Time is an argument, in seconds of the loop. Invariants: numbers grow by one and are never used again; a limit
-drops the oldest messages, of all or of a subject; an id within the duplicate window is never stored twice; a batch is
-stored whole or not at all. Reference: JetStream's limits policy, its expected last subject sequence, and its atomic
-batches.
+The stream takes the loop time as an argument. Sequence numbers increase by one and are never reused. A limit drops the
+oldest messages of the stream or of a subject. An id is never stored twice within the duplicate window.
+
+Reference: JetStream's limits policy, expected last subject sequence, and atomic batches.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
 
 ENTRY_BYTES = 16
-"""Bytes that a message counts in a stream beside subject, headers and body: number and time."""
+"""The bytes of sequence number and time that a stored message counts in addition to its subject, headers and body."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One stored message. `size` in bytes, as the limits count it; `stored_at` in loop time."""
+    """One stored message. `size` is the size in bytes that the limits count, and `stored_at` is a loop time."""
 
     sequence: int
     subject: str
@@ -36,8 +36,11 @@ class Entry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Append:
-    """A message to be stored. `header_size` in bytes; `message_id` empty for none; `among`: the pattern for
-    `expected`, if it is not the subject."""
+    """A request to store a message.
+
+    `header_size` is in bytes, and `message_id` may be empty. `among` is the pattern to which `expected` refers, if that
+    is not the subject.
+    """
 
     subject: str
     body: bytes
@@ -50,7 +53,7 @@ class Append:
 
     @property
     def size(self) -> int:
-        """Bytes, as the limits count it."""
+        """The size in bytes that the limits count."""
         return ENTRY_BYTES + len(self.subject) + len(self.body) + self.header_size
 
 
@@ -71,23 +74,23 @@ class MemoryStream:
 
     @property
     def first_sequence(self) -> int:
-        """Of the oldest message, or of the next one to come."""
+        """The sequence number of the oldest message, or of the next message if the stream is empty."""
         return next(iter(self._entries), self.last_sequence + 1)
 
     def change(self, spec: StreamSpec, now: float) -> None:
-        """Takes over other subjects and limits. Messages beyond them are dropped."""
+        """Apply new subjects and limits, and drop the messages that exceed the limits."""
         self.spec = _checked(spec.beside(self.spec))
         for subject in self._of:
             self._trim(subject)
         self.prune(now)
 
     def store(self, appends: Sequence[Append], now: float) -> tuple[Stored, ...]:
-        """Appends all of them, unless their ids are known; none of them when one is refused.
+        """Append all messages or none. If their ids are already known, they are reported as duplicates.
 
         Raises:
-            Conflict: a subject's last message is not the expected one.
-            StorageFull: the stream has no room, and refuses what is above its limits.
-            StorageFailed: too large, or without a setting that the stream needs for it.
+            Conflict: A subject's last sequence number is not the expected one.
+            StorageFull: The stream is full, and is set to refuse new messages.
+            StorageFailed: A message is too large, or needs a setting that the stream does not have.
         """
         self._forget_ids(now)
         self.prune(now)
@@ -100,38 +103,38 @@ class MemoryStream:
         return tuple(self._append(append, now) for append in appends)
 
     def get(self, sequence: int) -> Entry | None:
-        """The message, unless it was dropped."""
+        """Return the message with this sequence number, or None if it was dropped."""
         return self._entries.get(sequence)
 
     def last_of(self, subject: str) -> int:
-        """The sequence of a subject's newest message, 0 for none."""
+        """Return the sequence number of a subject's newest message, or 0 if it has none."""
         return next(reversed(self._of.get(subject, {})), 0)
 
     def last(self, pattern: str) -> Entry | None:
-        """The newest message that the pattern matches."""
-        if is_pattern(pattern):  # most often one of the newest, so that not all subjects need to be looked at
+        """Return the newest message that matches the pattern."""
+        if is_pattern(pattern):  # try the newest messages first, to avoid scanning all subjects
             for entry in islice(reversed(self._entries.values()), len(self._of)):
                 if matches(pattern, entry.subject):
                     return entry
         return self.get(max((self.last_of(subject) for subject in self._matching(pattern)), default=0))
 
     def after(self, pattern: str, sequence: int) -> Entry | None:
-        """The oldest message above `sequence` that the pattern matches."""
+        """Return the oldest message after `sequence` that matches the pattern."""
         return next(self.since((pattern,), sequence), None)
 
     def since(self, patterns: Sequence[str], sequence: int) -> Iterator[Entry]:
-        """The messages above `sequence` that one of the patterns matches, the oldest first."""
+        """Yield the messages after `sequence` that match any of the patterns, oldest first."""
         for number in self._numbers(patterns, range(max(sequence + 1, self.first_sequence), self.last_sequence + 1)):
             entry = self._entries.get(number)
             if entry is not None and any(matches(pattern, entry.subject) for pattern in patterns):
                 yield entry
 
     def subjects(self, pattern: str) -> dict[str, int]:
-        """How many messages there are of each subject that the pattern matches."""
+        """Return the number of messages for each subject that matches the pattern."""
         return {subject: len(self._of[subject]) for subject in sorted(self._matching(pattern))}
 
     def purge(self, pattern: str, before: int | None) -> int:
-        """Drops the matching messages, below `before` if given; returns their number."""
+        """Drop the matching messages, only those below `before` if that is given. Return their number."""
         gone = [
             sequence
             for subject in list(self._matching(pattern))
@@ -143,13 +146,12 @@ class MemoryStream:
         return len(gone)
 
     def delete(self, sequence: int) -> bool:
-        """Drops one message; false if it does not exist."""
+        """Drop one message. Return False if it does not exist."""
         there = sequence in self._entries
         self._drop(sequence)
         return there
 
     def state(self) -> StreamState:
-        """The present state."""
         return StreamState(
             messages=len(self._entries),
             size=self._bytes,
@@ -159,7 +161,7 @@ class MemoryStream:
         )
 
     def prune(self, now: float) -> None:
-        """Drops the oldest messages until all limits hold, and expired ones."""
+        """Drop expired messages, and then the oldest messages until all limits are met."""
         limits, entries = self.spec.limits, self._entries
         while self._mortal and self._mortal[0][0] <= now:
             self._drop(heappop(self._mortal)[1])
@@ -178,15 +180,16 @@ class MemoryStream:
             number = newest.sequence if newest is not None else 0
             if append.expected != number:
                 raise Conflict(
-                    f"{of}: its last message is number {number}, not {append.expected}: read it again, and decide anew"
+                    f"{of}: its last message is number {number}, not {append.expected}. Read the value again before "
+                    "you retry."
                 )
         if append.ttl_s is not None and not self.spec.message_ttl:
-            raise StorageFailed(f"stream {self.spec.name} has no message_ttl: make it with message_ttl=True")
+            raise StorageFailed(f"stream {self.spec.name} has no message_ttl. Create it with message_ttl=True")
         if 0 < limits.max_bytes < append.size:
             raise StorageFailed(f"{append.subject}: {append.size} bytes exceed max_bytes of stream {self.spec.name}")
 
     def _make_room(self, appends: Sequence[Append]) -> None:
-        """Raises if the messages exceed the limits of a stream that refuses when it is full."""
+        """Raise `StorageFull` if the messages would exceed the limits of a stream with `refuse_when_full`."""
         if not self.spec.refuse_when_full:
             return
         number, size = len(self._entries) + len(appends), self._bytes + sum(append.size for append in appends)
@@ -232,8 +235,10 @@ class MemoryStream:
             del self._of[entry.subject]
 
     def _numbers(self, patterns: Sequence[str], span: range) -> Sequence[int]:
-        """The part of `span` that has all matching messages: those of the subjects, if they are so few that going
-        through them takes less time than finding the first one in `span`."""
+        """Return a subset of `span` that includes all matching messages.
+
+        The subject index is used if it has so few messages that sorting them is faster than scanning `span`.
+        """
         if any(map(is_pattern, patterns)):
             return span
         subjects = [self._of[subject] for subject in set(patterns) if subject in self._of]
@@ -267,7 +272,7 @@ def _checked(spec: StreamSpec) -> StreamSpec:
 
 
 def is_pattern(subject: str) -> bool:
-    """Whether it can match several subjects."""
+    """Whether the subject contains a wildcard."""
     return "*" in subject or ALL in subject
 
 

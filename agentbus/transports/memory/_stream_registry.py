@@ -1,6 +1,7 @@
-"""The durable side of the in-memory broker: its streams and consumers. They survive `stop_broker`.
+"""The streams and consumers of the in-memory broker, which survive `stop_broker`.
 
-Pure: time is an argument. Invariants: no two streams share a subject; a consumer's name belongs to one stream.
+The registry does no I/O, and takes the time as an argument. No two streams share a subject, and consumer names are
+scoped to their stream.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from ._stream import MemoryStream, overlap
 
 
 class Storage:
-    """All streams and consumers, in the order of their making."""
+    """All streams and consumers of one broker, in the order of their creation."""
 
     def __init__(self) -> None:
         self._streams: dict[str, MemoryStream] = {}
@@ -29,7 +30,7 @@ class Storage:
         return tuple(self._streams.values())
 
     def ensure_stream(self, spec: StreamSpec, now: float) -> None:
-        """Makes or changes a stream. Raises `StorageFailed` when another has one of its subjects."""
+        """Create or update a stream. Raises `StorageFailed` if its subjects overlap with another stream."""
         for other in self._streams.values():
             if other.spec.name == spec.name:
                 continue
@@ -44,7 +45,7 @@ class Storage:
             stream.change(spec, now)
 
     def last(self, stream: str, subject: str, now: float) -> StoredMessage | None:
-        """See `Transport.last`; this and the next raise `StorageFailed` when there is no such stream."""
+        """See `Transport.last`. Like the other reads, this raises `StorageFailed` if the stream does not exist."""
         return message_of(self._stream(stream, now).last(subject))
 
     def after(self, stream: str, subject: str, sequence: int, now: float) -> StoredMessage | None:
@@ -82,7 +83,7 @@ class Storage:
         receiver: Callable[[StoredMessage], None],
         after: int | None,
     ) -> Following:
-        """Starts a follower of a stream. Raises `StorageFailed`."""
+        """Start a follower of a stream. Raises `StorageFailed`."""
         for pattern in filters:
             check_subject(pattern, pattern=True)
         found = self._streams.get(stream)
@@ -93,7 +94,7 @@ class Storage:
         return following
 
     def told(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Told]:
-        """The messages for followers now."""
+        """Yield the messages that are due for followers."""
         for following in list(self._followings):
             if reachable(following.link):
                 yield from following.dispatch(now)
@@ -101,11 +102,11 @@ class Storage:
                 following.wait(now)
 
     def behind(self) -> bool:
-        """Whether `told` has more for a follower already."""
+        """Whether `told` already has more messages for any follower."""
         return any(following.behind for following in self._followings)
 
     def attach(self, spec: ConsumerSpec, link: Link, receiver: Callable[[Job], None]) -> Pull:
-        """Begins a consumption. Raises `StorageFailed`, naming stream or consumer."""
+        """Subscribe to a consumer, and create the consumer if necessary. Raises `StorageFailed`."""
         check_name(spec.name, "consumer")
         for pattern in spec.filters:
             check_subject(pattern, pattern=True)
@@ -126,7 +127,7 @@ class Storage:
         return pull
 
     def detach(self, link: Link) -> None:
-        """Ends all consumptions of a connection. Its unsettled deliveries are due again after their ack_wait."""
+        """Stop a connection's consumers and followers. Its unsettled jobs are redelivered after ``ack_wait_s``."""
         for consumer in self._consumers.values():
             for pull in [pull for pull in consumer.pulls if pull.link is link]:
                 pull.stop()
@@ -134,13 +135,13 @@ class Storage:
             following.stop()
 
     def due(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Delivery]:
-        """The deliveries of all consumers for now."""
+        """Yield the deliveries that are due for all consumers."""
         for consumer in self._consumers.values():
             consumer.expire(now)
             yield from consumer.dispatch(now, reachable)
 
     def next_deadline(self) -> float | None:
-        """Loop time at which `due` has more, or None."""
+        """Return the loop time of the next redelivery or resend, or None."""
         deadlines = [consumer.next_deadline() for consumer in self._consumers.values()]
         deadlines += [following.deadline for following in self._followings]
         return min((deadline for deadline in deadlines if deadline is not None), default=None)

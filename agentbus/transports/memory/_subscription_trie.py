@@ -1,9 +1,10 @@
-"""The receivers of a subject: the subscriptions of the in-memory broker.
+"""Finds the subscribers of a subject in the in-memory broker.
 
-They are in a trie of subject tokens, so that a subject never seen before (each reply has one) costs its number of
-tokens, not the number of subscriptions. Invariants: receivers are in the order of subscribing; a `Route` in the
-cache is valid until the next change; the cache is emptied when it is full. Reference: NATS subject and queue semantics,
-where members of one queue name are one group whatever pattern each of them listens on.
+Subscriptions are stored in a trie of subject tokens. Each reply has a new subject, and its lookup costs time in
+proportion to its tokens instead of to the number of subscriptions. Receivers are returned in the order in which they
+subscribed. The route cache is cleared on every change, and when it is full.
+
+As in NATS, all subscriptions with the same queue name form one group, even if their patterns differ.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ CACHED_ROUTES = 8192
 
 
 class Interest:
-    """One subscription, at the broker and in the user's hand. `active` turns false once and for ever."""
+    """One subscription, which the broker and the subscriber share. Once `active` is false, it stays false."""
 
     __slots__ = ("_forget", "active", "link", "number", "pattern", "queue", "receiver")
 
@@ -39,20 +40,23 @@ class Interest:
         self._forget = forget
 
     def unsubscribe(self) -> None:
-        """Ends the interest; messages under way are not received any more."""
+        """Unsubscribe, and discard messages that are in flight."""
         if self.active:
             self.active = False
             self._forget(self)
 
     def drain(self) -> None:
-        """Ends the interest; messages under way are still received."""
+        """Unsubscribe, but still receive messages that are in flight."""
         if self.active:
             self._forget(self)
 
 
 class Route:
-    """Who hears one subject. `simple`: nothing to look after but `everybody`, plain subscribers and lone members of
-    groups."""
+    """The subscribers, queue groups and streams that receive one subject.
+
+    If `simple` is true, there are no streams and no groups with several members, so delivering to `everybody` is
+    enough.
+    """
 
     __slots__ = ("everybody", "groups", "plain", "simple", "streams")
 
@@ -67,18 +71,20 @@ class Route:
 
     @property
     def heard(self) -> bool:
-        """Whether there is a subscriber, or a stream takes it."""
+        """Whether any subscriber or stream receives the subject."""
         return bool(self.plain or self.groups or self.streams)
 
     @property
     def everyone(self) -> Iterator[Interest]:
-        """All subscribers, with each member of each group."""
+        """All subscribers, including every member of every queue group."""
         yield from self.plain
         for group in self.groups:
             yield from group
 
 
 class _Node:
+    """A node of the trie. `here` has the subscriptions that end at it, and `tail` those that continue with ``>``."""
+
     __slots__ = ("children", "here", "tail")
 
     def __init__(self) -> None:
@@ -92,7 +98,7 @@ class _Node:
 
 
 class Routes:
-    """The interest of all connections. `cache` may be read by the hot path; only this class writes it."""
+    """The subscriptions of all connections. The hot path may read `cache`, but only this class writes it."""
 
     __slots__ = ("_capacity", "_root", "_streams", "cache")
 
@@ -103,13 +109,13 @@ class Routes:
         self._streams: Sequence[MemoryStream] = ()
 
     def add(self, interest: Interest) -> None:
-        """Registers it; adding twice does nothing."""
+        """Add a subscription. Adding it twice does nothing."""
         self.cache.clear()
         node, where = self._walk(interest.pattern)[-1], interest.pattern
         (node.tail if where.rpartition(".")[2] == ALL else node.here)[interest.number] = interest
 
     def remove(self, interest: Interest) -> None:
-        """Forgets it, and the nodes of the trie that only it had."""
+        """Remove a subscription, and any trie nodes that become empty."""
         self.cache.clear()
         path = self._walk(interest.pattern)
         path[-1].here.pop(interest.number, None)
@@ -121,17 +127,17 @@ class Routes:
             del path[depth - 1].children[tokens[depth - 1]]
 
     def clear(self) -> None:
-        """Forgets all interest, but not the streams."""
+        """Remove all subscriptions, but keep the streams."""
         self.cache.clear()
         self._root = _Node()
 
     def set_streams(self, streams: Sequence[MemoryStream]) -> None:
-        """Says which streams there are now."""
+        """Replace the list of streams."""
         self.cache.clear()
         self._streams = streams
 
     def find(self, subject: str) -> Route:
-        """The route of a subject, from the cache or put there."""
+        """Return the route of a subject, and cache it."""
         route = self.cache.get(subject)
         if route is None:
             if len(self.cache) >= self._capacity:

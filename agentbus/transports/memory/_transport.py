@@ -1,7 +1,7 @@
-"""The in-memory transport: NATS's semantics in one process, with faults. For tests, simulations and single programs.
+"""The in-memory transport, which provides NATS semantics inside one process for tests, simulations and small programs.
 
-Invariants: those of `agentbus.transport`, held by the same conformance kit as NATS; no receiver runs inside a call of
-the transport; every wait ends by its deadline in the running loop's time.
+It gives the guarantees of `agentbus.transport`, and passes the same conformance kit as the NATS transport. No receiver
+runs during a call to the transport. Deadlines use the time of the running event loop, which may be virtual.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
 ResultT = TypeVar("ResultT")
 HIGH_WATER = 1 << 20
-"""Bytes sent and not yet taken by the broker, above which a transport is congested."""
+"""A transport is congested if more than this many sent bytes have not reached the broker yet."""
 STORE_TRY_S = 1.0
-"""Seconds that one attempt to store waits for its answer."""
+"""The timeout of one attempt at a stream operation, in seconds."""
 RESOLUTION_S = 1e-6
-"""Seconds that are no time to wait for: a loop's timer may fire that early, and virtual time would stand still."""
+"""Shorter waits are skipped. A loop's timer may fire this many seconds early, so virtual time would not advance."""
 
 
 class MemoryTransport:
-    """One connection to a `MemoryBroker`. See `agentbus.transport.Transport`.
+    """One connection to a `MemoryBroker`. Implements `agentbus.transport.Transport`.
 
     Args:
-        broker: where it leads.
-        name: by which the broker's faults mean it. Default: a number.
+        broker: The broker to connect to.
+        name: The name of the connection in the broker's fault rules. By default, a numbered name is generated.
     """
 
     def __init__(self, broker: MemoryBroker, *, name: str = "") -> None:
@@ -68,7 +68,7 @@ class MemoryTransport:
 
     @property
     def name(self) -> str:
-        """By which the broker's faults mean it."""
+        """The name of the connection in the broker's fault rules."""
         return self._link.name
 
     @property
@@ -93,7 +93,7 @@ class MemoryTransport:
         return self._broker.max_payload
 
     async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
-        """Connects. Raises `NotConnected` if the broker is stopped, or cut off, for the whole time."""
+        """Connect. Raises `NotConnected` if the broker is stopped or partitioned until the timeout."""
         self._not_closed()
         self._watcher = watcher
         try:
@@ -108,7 +108,7 @@ class MemoryTransport:
         self.link_back()
 
     def send(self, subject: str, body: bytes, reply: str = "", headers: Headers | None = None) -> None:
-        """Hands one live message to the broker. Raises as `Transport.send`; `SubjectError` for a bad subject."""
+        """See `Transport.send`. This also raises `SubjectError` for an invalid subject."""
         link = self._link
         size = len(body) + MESSAGE_BYTES
         if headers:
@@ -123,17 +123,17 @@ class MemoryTransport:
         self._exchange.accept((link, subject, body, reply, headers), size)
 
     def hold(self) -> None:
-        """See `Transport.hold`. Here nothing is written."""
+        """Do nothing, because this transport has no writes to combine."""
 
     async def writable(self, *, timeout_s: float = 5.0) -> None:
-        """Waits until `congested` is false. Raises `NotConnected`."""
+        """See `Transport.writable`."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         while self.congested:
             await self._ask(_nothing, deadline - asyncio.get_running_loop().time(), "writable")
         self._has_link()
 
     def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Interest:
-        """Listens. Raises `SubjectError`, `Closed`."""
+        """See `Transport.subscribe`."""
         self._not_closed()
         check_subject(subject, pattern=True)
         if queue:
@@ -145,12 +145,11 @@ class MemoryTransport:
         return interest
 
     async def flush(self, *, timeout_s: float = 5.0) -> None:
-        """Returns when the broker has seen all sent messages, and all messages that it had delivered by then are here.
-        Raises `NotConnected`."""
+        """See `Transport.flush`."""
         await self._ask(_nothing, timeout_s, "flush")
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
-        """Makes or changes a stream. Raises `StorageFailed`, `NotConnected`."""
+        """See `Transport.ensure_stream`."""
         left_s = await self._wait_for_link(timeout_s)
         await self._ask(lambda: self._exchange.ensure_stream(spec), left_s, f"stream {spec.name}")
 
@@ -166,14 +165,14 @@ class MemoryTransport:
         ttl_s: float | None = None,
         timeout_s: float = 5.0,
     ) -> Stored:
-        """Stores a message. Raises `Conflict`, `StorageFailed`, `PayloadTooLarge`, `Closed`."""
+        """See `Transport.store`."""
         marks = stamped(message_id, headers, expected, among, ttl_s)
         return (await self._store([(subject, body, marks)], timeout_s))[0]
 
     async def store_all(
         self, writes: Sequence[Write], *, message_id: str, timeout_s: float = 5.0
     ) -> tuple[Stored, ...]:
-        """Stores a batch. Raises `Conflict`, `StorageFailed`, `PayloadTooLarge`, `ConfigurationError`, `Closed`."""
+        """See `Transport.store_all`."""
         batch = [(write.subject, write.body, marks) for write, marks in stamped_batch(writes, message_id)]
         return await self._store(batch, timeout_s)
 
@@ -225,18 +224,18 @@ class MemoryTransport:
             raise StorageFailed(str(error)) from None
 
     async def consume(self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0) -> Pull:
-        """Begins to consume. Raises `StorageFailed`, `NotConnected`."""
+        """See `Transport.consume`."""
         left_s = await self._wait_for_link(timeout_s)
         return await self._ask(
             lambda: self._exchange.attach(spec, self._link, receiver), left_s, f"consumer {spec.name}"
         )
 
     async def close(self, *, timeout_s: float = 1.0) -> None:
-        """Sends all pending messages, within `timeout_s`, and closes."""
+        """See `Transport.close`."""
         if self._state is LinkState.CLOSED:
             return
         self._state = LinkState.CLOSED
-        self._largest = 0  # so that `send` raises, while the link still writes pending messages
+        self._largest = 0  # makes `send` raise while pending messages are still delivered
         self._exchange.detach(self._link)
         self._fail_waiting(Closed(f"{self.url} was closed"))
         try:
@@ -248,7 +247,7 @@ class MemoryTransport:
             self._end("closed")
             self._tell(LinkState.CLOSED, "closed")
 
-    # Called by the broker; see `broker.Connection`.
+    # The broker calls these methods. See `BrokerClient`.
 
     def link_lost(self, reason: str) -> None:
         self._fail_waiting(NotConnected(f"{self.url}: {reason}"))
@@ -273,7 +272,7 @@ class MemoryTransport:
         self._fail_waiting(Closed(f"{self.url}: this connection has crashed"))
         self._end("crashed")
 
-    # Inside.
+    # Internals.
 
     async def _store(self, batch: Sequence[tuple[str, bytes, Headers]], timeout_s: float) -> tuple[Stored, ...]:
         for subject, body, marks in batch:
@@ -284,11 +283,14 @@ class MemoryTransport:
         subject = batch[0][0]
         stored = await self._tried(lambda: self._exchange.store(self._link, batch), subject, timeout_s)
         if not stored:
-            raise StorageFailed(f"{subject}: no stream takes it; call ensure_stream with a pattern that matches it")
+            raise StorageFailed(
+                f"{subject}: no stream captures this subject. To create one, call ensure_stream with a pattern that "
+                "matches it"
+            )
         return stored
 
     async def _tried(self, operate: Callable[[], ResultT], what: str, timeout_s: float) -> ResultT:
-        """The answer of a stream. A lost question or answer is repeated. Raises `StorageFailed`."""
+        """Run a stream operation, and retry it if the request or the reply is lost. Raises `StorageFailed`."""
         self._not_closed()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
@@ -322,7 +324,7 @@ class MemoryTransport:
     async def _ask(
         self, operate: Callable[[], ResultT], timeout_s: float, what: str, *, loss: bool = False, closing: bool = False
     ) -> ResultT:
-        """Carries out an operation at the broker, and returns its outcome. Raises `NotConnected`, and its errors."""
+        """Run an operation at the broker, and return its result. Raises its errors, or `NotConnected`."""
         if not closing:
             self._has_link()
         future: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
@@ -344,7 +346,7 @@ class MemoryTransport:
         self._exchange.answer(self._link, arrived, loss=loss)
 
     async def _wait_for_link(self, timeout_s: float) -> float:
-        """Returns the seconds that are left when there is a link. Raises `NotConnected`, `Closed`."""
+        """Wait for a connection, and return the remaining seconds. Raises `NotConnected` or `Closed`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         try:
@@ -371,7 +373,7 @@ class MemoryTransport:
 
     def _not_closed(self) -> None:
         if self._state is LinkState.CLOSED:
-            raise Closed(f"{self.url}: connection {self.name} has been closed; make a new one")
+            raise Closed(f"{self.url}: connection {self.name} has been closed. Create a new one.")
 
     def _has_link(self) -> None:
         self._not_closed()
@@ -382,15 +384,19 @@ class MemoryTransport:
         self._has_link()
         if size > self.max_payload:
             raise _too_large(subject, size, self.max_payload)
-        raise NotConnected(f"{self._max_waiting} bytes wait for {self.url}: await writable() before sending more")
+        raise NotConnected(
+            f"{self._max_waiting} bytes are waiting to be sent to {self.url}. To send more, await writable() first."
+        )
 
 
 def _too_large(subject: str, size: int, limit: int) -> PayloadTooLarge:
-    return PayloadTooLarge(f"{subject}: {size} bytes of body and headers, {limit} are allowed: send less, or in parts")
+    return PayloadTooLarge(
+        f"{subject}: {size} bytes of body and headers, but only {limit} are allowed. Send less, or split the message."
+    )
 
 
 def _nothing() -> None:
-    """The part of a round trip at the broker."""
+    """The empty broker operation of a plain round trip."""
 
 
 def _resolve(future: asyncio.Future[ResultT], result: ResultT) -> None:

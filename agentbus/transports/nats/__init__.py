@@ -1,4 +1,4 @@
-"""The transport over a nats-server."""
+"""The transport for ``nats://`` and ``tls://``, which connects to a nats-server."""
 
 from __future__ import annotations
 

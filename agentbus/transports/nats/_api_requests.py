@@ -1,7 +1,8 @@
-"""Asks the broker itself (JetStream) and matches the answers: one subscription for all, one deadline structure.
+"""Sends requests to the broker's JetStream API, and matches the replies to them.
 
-Invariants: an inbox's subjects are unguessable and of this connection alone; every question ends, with an answer, at
-its deadline, with the loss of the link or with the inbox; nothing is kept of one that has ended.
+All requests share one inbox subscription and one deadline timer. The inbox subjects are unguessable and private to the
+connection. Every request ends: with a reply, at its deadline, when the connection is lost, or when the inbox is closed.
+No state remains for a request that has ended.
 """
 
 from __future__ import annotations
@@ -16,36 +17,36 @@ from ...errors import StorageFailed
 from .._interface import Denial, Headers, Receiver, Subscription
 
 SWEEP_S = 0.05
-"""Seconds between two checks of the deadlines; a deadline may be exceeded by this time."""
+"""Seconds between two checks of the deadlines. A request may exceed its deadline by this time."""
 MOST = 65536
-"""Questions that may wait at once; one more is refused with `StorageFailed`."""
+"""The maximum number of pending requests. Further requests raise `StorageFailed`."""
 
 
 ACK = b"+ACK"
-"""Settles a job that was done."""
+"""The payload that acknowledges a job."""
 Question = tuple[str, bytes, str, bytes]
-"""Subject, body, a reply subject of our own and a block of encoded headers, which need no check."""
+"""A request that needs no validation: subject, body, our own reply subject, and encoded headers."""
 
 
 class Wire(Protocol):
-    """The interface of the transport for JetStream."""
+    """The part of the transport that the JetStream code uses."""
 
     @property
     def connected(self) -> bool: ...
     @property
     def inbox(self) -> str:
-        """The prefix of this connection's own subjects."""
+        """The prefix of this connection's private subjects."""
         ...
 
     @property
     def max_payload(self) -> int: ...
     @property
     def makes_streams(self) -> bool:
-        """Whether this connection may make streams, and delete their messages."""
+        """Whether this connection may create streams and delete their messages."""
         ...
 
     async def until_connected(self, deadline: float) -> None:
-        """Raises `NotConnected` at `deadline` (the loop's time), and `Closed`."""
+        """Wait for a connection. Raises `NotConnected` at the event loop time `deadline`, or `Closed`."""
         ...
 
     def send(self, subject: str, body: bytes, reply: str = "", headers: Headers | None = None) -> None: ...
@@ -53,28 +54,28 @@ class Wire(Protocol):
     def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Subscription: ...
 
     def ask(self, questions: Sequence[Question]) -> None:
-        """Like `send` for each, all or none."""
+        """Send either all of the requests or none of them. Raises the errors of `send`."""
         ...
 
     def settle(self, subject: str, word: bytes) -> bool:
-        """Sends a settlement; false, and counted, when there is no link."""
+        """Send a job's settlement. If the transport is disconnected, count that and return False."""
         ...
 
     def acknowledge(self, subjects: Sequence[str]) -> bool:
-        """Like `settle` for each, by `ACK`."""
+        """Send `ACK` to each subject, as `settle` does."""
         ...
 
     def retire(self, subscription: Subscription, refuse: Receiver) -> None:
-        """Unsubscribes. Messages that the server had sent by then go to `refuse`."""
+        """Unsubscribe, and pass messages that are still in flight to `refuse`."""
         ...
 
     def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
-        """Counts and logs a fault."""
+        """Count and log a fault."""
         ...
 
 
 class Outcome(Enum):
-    """How a question ended."""
+    """How a request to the broker ended."""
 
     ANSWERED = "answered"
     NO_RESPONDERS = "nobody answers there"
@@ -86,7 +87,7 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The answer."""
+    """The outcome of a request to the broker, and the body of the reply if there was one."""
 
     outcome: Outcome
     body: bytes = b""
@@ -97,7 +98,7 @@ _NOBODY = Answer(Outcome.NO_RESPONDERS)
 
 
 class Inbox:
-    """The questions that wait for an answer."""
+    """The pending requests of one transport to the broker."""
 
     __slots__ = ("_loop", "_next", "_prefix", "_sweeper", "_waiting", "_wire")
 
@@ -112,11 +113,11 @@ class Inbox:
 
     @property
     def waiting(self) -> int:
-        """Questions without an answer so far."""
+        """The number of pending requests."""
         return len(self._waiting)
 
     async def ask(self, subject: str, body: bytes, headers: Headers | None, until: float) -> Answer:
-        """Sends `body` and waits until the loop's time `until`. Raises the errors of `send`, and `StorageFailed`."""
+        """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`."""
         token = self._fresh()
         self._wire.send(subject, body, self._prefix + token, headers)
         try:
@@ -125,7 +126,7 @@ class Inbox:
             self._waiting.pop(token, None)
 
     async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float) -> Answer:
-        """The same with headers that are encoded already."""
+        """Like `ask`, but with headers that are already encoded."""
         token = self._fresh()
         self._wire.ask(((subject, body, self._prefix + token, block),))
         try:
@@ -135,7 +136,7 @@ class Inbox:
 
     def _fresh(self) -> str:
         if len(self._waiting) >= MOST:
-            raise StorageFailed(f"{MOST} messages wait to be stored: store fewer at once")
+            raise StorageFailed(f"{MOST} messages are already waiting to be stored. Store fewer at once.")
         self._next += 1
         return str(self._next)
 
@@ -150,11 +151,11 @@ class Inbox:
         return answer
 
     def lose(self) -> None:
-        """The link was lost: no answer will come."""
+        """End all pending requests, because the connection was lost."""
         self._end(_LOST)
 
     def close(self) -> None:
-        """Ends all questions."""
+        """End all pending requests, and stop the timer."""
         self._end(_CLOSED)
         if self._sweeper is not None:
             self._sweeper.cancel()

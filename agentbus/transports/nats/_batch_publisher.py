@@ -1,13 +1,17 @@
-"""Stores messages that are published together with one acknowledgement for many of them.
+"""Publishes a burst of durable messages with two acknowledgements instead of one for each message.
 
-The first message of a burst is stored by itself, and the others follow as a batch (fast ingest). The acknowledgements
-of the first and of the last tell the places of all, unless somebody else has written to the stream in between.
+The first message of a burst is stored individually, and the others follow as a fast-ingest batch. The acknowledgements
+of the first and the last message give the sequence numbers of all messages, unless another writer used the stream in
+between.
 
-Invariants: a message is `Stored` only if the server has acknowledged it. In any other case its sender stores it by
-itself, under the same id, which stores nothing twice. A burst that went wrong ends bursts for a while, so a stream to
-which others write, or a server that refuses them, costs little. A message without others beside it waits for none.
+Invariants:
 
-Reference: NATS ADR-50, "Fast-ingest Batch Publishing"; tried with nats-server 2.14.0 and 2.15.1.
+* A message is `Stored` only if the server has acknowledged it. Otherwise its sender retries it individually with the
+  same id, so it is never stored twice.
+* A failed burst suspends batching for a while, so a stream with other writers or a server without batches costs little.
+* A lone message does not wait for others.
+
+Reference: NATS ADR-50, "Fast-ingest Batch Publishing". Tested with nats-server 2.14.0 and 2.15.1.
 """
 
 from __future__ import annotations
@@ -16,31 +20,32 @@ import asyncio
 import re
 import secrets
 
+from ..._backoff import backoff_s
 from ...errors import AgentBusError
 from .._interface import TOGETHER_S, Headers, Stored, Unplaced
 from .._store_validation import MESSAGE_ID
 from ._api_requests import Question, Wire
 
 FEWEST = 4
-"""Messages in a turn of the event loop that make the next turn's a burst."""
+"""The number of messages in one loop iteration that enables batching for the next iteration."""
 MOST = 32
-"""Messages of a burst: while the server stores one burst, the next is on its way."""
+"""The maximum number of messages in a burst. While the server stores one burst, the next is already in transit."""
 PAUSE_S = 1.0
-"""Seconds without bursts after one that went wrong; doubled each time up to `LONGEST_PAUSE_S`."""
+"""Seconds for which a failed burst suspends batching. The time doubles with each failure, up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 64.0
 
 _STORED = re.compile(
     rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq":(\d+)(?:,"batch":"[^"\\]*","count":(\d+))?\}'
 )
 _FLOW = b'{"type":"ack"'
-"""Begins what the server says in between, of its speed."""
+"""The start of the server's flow control messages."""
 _ID = f"NATS/1.0\r\n{MESSAGE_ID}: "
 _BEGIN, _GO_ON, _COMMIT = range(3)
 _ENDS = tuple(f".{number}.{_BEGIN if number == 1 else _GO_ON}.$FI" for number in range(MOST))
-"""The ends of the reply subjects of a burst, by the messages' numbers, except for the last."""
+"""The reply subject suffix for each message of a burst, except for the last message."""
 
 _Write = tuple[str, bytes, str, asyncio.Future[Stored | Unplaced]]
-"""Subject, body, id, and what will be known of it."""
+"""The subject, body and id of a message, and the future for its result."""
 
 
 _SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (
@@ -49,7 +54,7 @@ _SET_STREAM, _SET_SEQUENCE, _SET_DUPLICATE = (
 
 
 def _stored(stream: str, sequence: int) -> Stored:
-    """A new message's place, in half the time of the constructor of a frozen class."""
+    """Create a `Stored` in half the time that the constructor of a frozen dataclass takes."""
     stored = object.__new__(Stored)
     _SET_STREAM(stored, stream)
     _SET_SEQUENCE(stored, sequence)
@@ -58,7 +63,7 @@ def _stored(stream: str, sequence: int) -> Stored:
 
 
 class _Burst:
-    """A burst without its last acknowledgement. `first`: the place of its first message; 0 until it is known."""
+    """A burst that awaits its last acknowledgement. `first` is its first sequence number, or 0 until that is known."""
 
     __slots__ = ("first", "timer", "writes")
 
@@ -69,17 +74,17 @@ class _Burst:
 
 
 class Bursts:
-    """The bursts of one transport to one stream. See `agentbus.transports._interface.Together`.
+    """Batches the durable messages of one transport to one stream. Implements `StoreBatcher`.
 
     Attributes:
-        loop: where it stores.
+        loop: The event loop on which batches are sent.
     """
 
     __slots__ = (
         "_count",
+        "_failures",
         "_gathered",
         "_next",
-        "_pause_s",
         "_prefix",
         "_resume_s",
         "_under_way",
@@ -96,11 +101,11 @@ class Bursts:
         self._under_way: dict[str, _Burst] = {}
         self._next = self._count = 0
         self.crowded = False
-        self._pause_s, self._resume_s = PAUSE_S, 0.0
+        self._failures, self._resume_s = 0, 0.0
         wire.subscribe(f"{self._prefix}.>", self._receive)
 
     def add(self, subject: str, body: bytes, message_id: str) -> asyncio.Future[Stored | Unplaced] | None:
-        """Sends a message with the others of this turn; None: send it by itself."""
+        """Add a message to this loop iteration's burst, or return None if the caller must send it individually."""
         if not self._count:
             self.loop.call_soon(self._end_turn)
         self._count += 1
@@ -111,7 +116,7 @@ class Bursts:
         return place
 
     def lose(self) -> None:
-        """The link was lost: no acknowledgement will come."""
+        """End all bursts in flight, because the connection was lost."""
         for name in list(self._under_way):
             self._end(name)
 
@@ -125,8 +130,8 @@ class Bursts:
         self._next += 1
         name, last = str(self._next), len(writes) - 1
         self._under_way[name] = _Burst(writes, self.loop.call_later(TOGETHER_S, self._fail, name))
-        # The server reads the batch's name, how often it should tell its speed, what to do about a gap, the message's
-        # number and the operation from the reply subject.
+        # The reply subject carries the batch's name, the flow control interval, the gap policy, the message's number
+        # and the operation.
         alone = f"{self._prefix}.{name}"
         batch = f"{alone}.{self._prefix[-12:]}{name}.{MOST}.fail"
         questions: list[Question] = [
@@ -139,7 +144,7 @@ class Bursts:
         questions[0] = subject, body, alone, block
         try:
             self._wire.ask(questions)
-        except AgentBusError:  # each sender learns of its own when it tries by itself
+        except AgentBusError:  # each sender gets its own error when it retries individually
             self._end(name)
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
@@ -162,16 +167,16 @@ class Bursts:
             self._fail(name, stored=True)
         else:
             self._end(name, told[1].decode())
-            self._pause_s = PAUSE_S
+            self._failures = 0
 
     def _fail(self, name: str, *, stored: bool = False) -> None:
-        self._resume_s = self.loop.time() + self._pause_s
-        self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
+        self._resume_s = self.loop.time() + backoff_s(self._failures, PAUSE_S, LONGEST_PAUSE_S)
+        self._failures += 1
         self.crowded = False
         self._end(name, stored=stored)
 
     def _end(self, name: str, stream: str = "", *, stored: bool = False) -> None:
-        """Tells the senders of a burst the places of their messages in `stream`, or else whether they are stored."""
+        """Resolve the futures of a burst with sequence numbers in `stream`, or without them if `stream` is empty."""
         burst = self._under_way.pop(name)
         sent_s = burst.timer.when() - TOGETHER_S
         burst.timer.cancel()

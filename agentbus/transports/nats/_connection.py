@@ -1,22 +1,23 @@
-"""One connection to a NATS server, from handshake to loss. A link that is lost is never repaired: it is replaced.
+"""One connection to a NATS server, from the handshake until it is lost. A lost connection is replaced, not repaired.
 
-nats-py connects it (INFO, TLS, credentials, CONNECT); then the link takes the socket over and reads and writes by
-itself, without nats-py's tasks and queues. So there is no read task that an exception could end in silence.
+nats-py performs the handshake (INFO, TLS, credentials and CONNECT). This module then takes over the socket, and reads
+and writes without nats-py's tasks and queues. There is thus no read task that an exception could silently end.
 
 Invariants:
 
-* No credentials leave before TLS is up where TLS is asked for.
-* Messages are written in order, together at the end of a turn of the event loop, or when they have 256 KiB. The first
-  message of a turn is written at once, unless the turn before had several, or `hold` has announced more. This saves a
-  single message the time of a turn, and many messages a system call each (64 requests at once: a fifth of the rate).
-* Input is read in slices of a millisecond, and the answers to a slice are written before the next is read. So the other
-  side can work on the first messages of a burst while this one reads the rest. If other tasks keep the link waiting, it
-  reads for as long as it waited, so it gets half of the time of a busy event loop.
-* A server that has been silent for two pings, one second apart, ends the link within 3 seconds. A turn of our own
-  loop that came late is not counted as the server's silence, nor is a line that still takes what we send: on a slow one
-  a ping waits behind it.
-* `Owner.link_lost` is called once, synchronously, whatever the end was, except after `close` and `abandon`; if the
-  connection was lost, after all that had come by it.
+* If TLS is required, no credentials are sent before TLS is established.
+* Messages are written in order. They are coalesced until the end of the loop iteration, or until 256 KiB are pending.
+  The first message of an iteration is written at once, unless the previous iteration had several messages or `hold` was
+  called. This saves a lone message one iteration of latency, and saves bursts a system call per message (a fifth of the
+  rate for 64 concurrent requests).
+* Input is parsed in slices of a millisecond, and the replies to one slice are written before the next slice is parsed.
+  The peer can thus work on the start of a burst while this side reads the rest. If other tasks delay the connection,
+  its next slice is as long as the delay, so it gets half of the time of a busy event loop.
+* If the server misses two pings, which are one second apart, the connection ends within 3 seconds. An interval does not
+  count if our own event loop was late, or if the socket is still draining, because on a slow network the ping waits
+  behind other data.
+* `ConnectionOwner.link_lost` is called once and synchronously for every end except `close` and `abandon`. Messages that
+  had already been received are delivered first.
 """
 
 from __future__ import annotations
@@ -38,37 +39,37 @@ from ._protocol import PING, PONG, Interest, Reader, View, WireError
 PING_INTERVAL_S = 1.0
 SILENT_PINGS = 2
 LATE_S = 0.4
-"""Seconds by which our own loop may be late before a silent interval is forgiven."""
+"""If our own event loop is late by this many seconds, a silent interval does not count against the server."""
 BUSY = 100
-"""Messages between two ticks from which on there are further pings, so that few are unconfirmed when a link is lost."""
+"""Above this many messages per tick, extra pings are sent, so that few messages are unconfirmed after a loss."""
 BUSY_PINGS = 19
-"""How many."""
+"""The number of extra pings per tick."""
 UNANSWERED_S = 10.0
-"""Seconds without an answer to a ping, and without any other sign of the server, that end a link whose loop is late."""
+"""Even if our event loop is late, the connection ends after this many seconds without any response from the server."""
 BACKLOG = 4096
-"""Bytes that wait for the line, more than pings: as long as they become fewer, it works."""
+"""A send backlog above this size in bytes consists of more than pings. While it drains, the connection is alive."""
 SLICE_S = 0.001
-"""Seconds for which a link reads without a pause."""
+"""Seconds for which a connection parses input without yielding to the event loop."""
 TURN_BYTES = 256 * 1024
 HIGH_WATER = 1 << 20
 LOW_WATER = 256 * 1024
 WRITE_LIMIT = 64 << 20
-"""Bytes that may wait for the socket; more is refused with `NotConnected`."""
+"""The maximum size of the write buffer in bytes. Beyond it, sending raises `NotConnected`."""
 
 
 class Owner(Protocol):
-    """The owner of a link."""
+    """Receives the events of a connection."""
 
     def link_lost(self, link: Link, reason: str) -> None:
-        """The link is gone for good."""
+        """Called when the connection is permanently lost."""
         ...
 
     def server_error(self, text: str) -> None:
-        """The server complained. If it closes the connection too, `link_lost` follows."""
+        """Called when the server reports an error. If the server also closes the connection, `link_lost` follows."""
         ...
 
     def receiver_failed(self, interest: Interest, error: Exception) -> None:
-        """A receiver raised."""
+        """Called when a receiver raises an exception."""
         ...
 
 
@@ -86,24 +87,24 @@ if hasattr(os, "register_at_fork"):
 
 MUCH = 4 << 20
 SLOW = (
-    "much was on its way here, so this is most likely a slow consumer, for whom more than max_pending (64 MB) waited: "
-    "do not block the event loop in handlers, or raise max_pending in the server's configuration"
+    "this is most likely a slow consumer with more than max_pending (64 MB) waiting at the server. "
+    "Do not block the event loop in handlers, or raise max_pending in the server's configuration"
 )
-"""Why a server closes a connection that had read `MUCH` bytes in the seconds before. It does not say so itself."""
+"""The likely reason if a server closes a connection that has just read `MUCH` bytes. The server gives no reason."""
 
 
 class Link(asyncio.Protocol):
-    """A connection that is up.
+    """An established connection to one server.
 
     Attributes:
-        where: ``host:port``.
-        info: the latest information from the server.
-        alive: false once it is lost.
-        congested: whether more than 1 MiB waits for the socket, until it is below 256 KiB again.
-        rtt_s: seconds, of the latest ping; 0.0 before the first.
-        written: bytes handed to the socket.
-        sent: returns how many messages were sent so far.
-        confirmed: how many of them the server has read: those before a ping that it has answered.
+        where: The server's ``host:port``.
+        info: The server's latest INFO message.
+        alive: False once the connection is lost.
+        congested: Becomes true when the write buffer exceeds 1 MiB, and false when it falls below 256 KiB.
+        rtt_s: The round-trip time of the latest ping in seconds, or 0.0 before the first ping.
+        written: The number of bytes passed to the socket.
+        sent: Returns the number of messages sent so far.
+        confirmed: The number of sent messages that the server has read, as shown by its reply to a later ping.
     """
 
     def __init__(self, where: str, info: dict[str, Any], interests: View, owner: Owner) -> None:
@@ -132,7 +133,7 @@ class Link(asyncio.Protocol):
         self._heard = True
         self._heard_s = self._loop.time()
         self._read_before = 0  # bytes, at the last tick
-        self._unsent = self._left = 0  # bytes that waited for the line at the last tick, and that had left by it
+        self._unsent = self._left = 0  # bytes that were buffered and transmitted at the last tick
         self._next_slice: asyncio.Handle | None = None
         self._paused_s = 0.0
         self._silent = 0
@@ -144,7 +145,7 @@ class Link(asyncio.Protocol):
         self._confirming: asyncio.TimerHandle | None = None
 
     def take_over(self, wire: asyncio.Transport, early: bytes) -> None:
-        """Becomes the protocol of a connected socket; `early` are bytes that were read from it already."""
+        """Become the protocol of a connected socket. `early` contains the bytes that were already read from it."""
         self._wire = wire
         _open.add(self)
         wire.set_protocol(self)
@@ -157,7 +158,7 @@ class Link(asyncio.Protocol):
     # writing
 
     def post(self, data: bytes) -> None:
-        """Writes whole protocol lines."""
+        """Write complete protocol lines, now or at the end of this loop iteration."""
         if not self._in_turn:
             self._in_turn = True
             self._loop.call_soon(self._end_turn)
@@ -170,7 +171,7 @@ class Link(asyncio.Protocol):
             self._flush()
 
     def hold(self) -> None:
-        """Lets all messages of this turn wait for its end, also the first."""
+        """Buffer all messages of this loop iteration, including the first, until the iteration ends."""
         if not self._in_turn:
             self._in_turn = self._held = True
             self._loop.call_soon(self._end_turn)
@@ -201,32 +202,36 @@ class Link(asyncio.Protocol):
         self.written += len(data)
 
     def hold_back(self) -> None:
-        """Writes nothing until `let_go`."""
+        """Buffer all writes until `let_go`."""
         self._back = []
 
     def let_go(self) -> None:
-        """Writes the waiting messages, in order."""
+        """Write the data that `hold_back` has buffered, in order."""
         back, self._back = self._back, None
         if back:
             self._write(b"".join(back))
 
     def check_room(self) -> None:
-        """Raises `NotConnected` when so much waits for the socket that only control lines are accepted."""
+        """Raise `NotConnected` if the write buffer is so full that only control lines are accepted."""
         if self._wire is not None and self._wire.get_write_buffer_size() > WRITE_LIMIT:
-            raise NotConnected(f"{WRITE_LIMIT} bytes wait for {self.where}: await writable() before sending more")
+            raise NotConnected(
+                f"{WRITE_LIMIT} bytes are waiting to be sent to {self.where}. To send more, await writable() first."
+            )
 
     async def writable(self, timeout_s: float) -> None:
-        """Waits until `congested` is false. Raises `NotConnected`: lost, or the time is over."""
+        """Wait until `congested` is false. Raises `NotConnected` on a timeout, or if the connection is lost."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._room.wait()
         except TimeoutError:
-            raise NotConnected(f"{self.where} took too little in {timeout_s} s: send less, or wait longer") from None
+            raise NotConnected(
+                f"{self.where} accepted too little data in {timeout_s} s. Send less, or wait longer."
+            ) from None
         if not self.alive:
             raise NotConnected(f"the link to {self.where} was lost: {self._error}")
 
     def ping(self) -> asyncio.Future[None]:
-        """Done when the server has answered a PING sent now. Ends with `NotConnected` when the link is lost."""
+        """Send a PING, and return a future for the PONG. It fails with `NotConnected` if the connection is lost."""
         answered: asyncio.Future[None] = self._loop.create_future()
         answered.add_done_callback(_retrieve)
         if not self.alive:
@@ -243,7 +248,7 @@ class Link(asyncio.Protocol):
         late = now - self._due
         self._due = now + PING_INTERVAL_S
         self._timer = self._loop.call_at(self._due, self._tick)
-        # The server is there if it has sent something, or if it has taken some of the bytes that waited for it.
+        # The server is alive if it has sent something, or if it has accepted some of the buffered bytes.
         unsent = self._waiting()
         takes_more = self._unsent > BACKLOG and self.written - unsent > self._left
         self._unsent, self._left = unsent, self.written - unsent
@@ -252,7 +257,7 @@ class Link(asyncio.Protocol):
             self._heard = False
             self._heard_s = now
             self._silent = 0
-        elif late < LATE_S:  # else its answer may have come, and was not read in time
+        elif late < LATE_S:  # if our loop was late, a reply may be waiting unread
             self._silent += 1
         if self._silent >= SILENT_PINGS:
             self.lose(f"no answer to {SILENT_PINGS} pings in {SILENT_PINGS * PING_INTERVAL_S:g} s")
@@ -265,7 +270,7 @@ class Link(asyncio.Protocol):
                 self._confirm_soon(BUSY_PINGS)
 
     def _confirm_soon(self, pings: int) -> None:
-        """Sends so many further pings before the next tick."""
+        """Send this many extra pings before the next tick."""
 
         def confirm() -> None:
             if self.alive:
@@ -276,7 +281,7 @@ class Link(asyncio.Protocol):
         self._confirming = self._loop.call_later(PING_INTERVAL_S / (BUSY_PINGS + 1), confirm)
 
     def _waiting(self) -> int:
-        """Bytes that were written and wait here, or for the server's machine to confirm them."""
+        """Return the number of written bytes that are still buffered here, or unacknowledged by the peer's TCP."""
         if self._wire is None:
             return 0
         waiting = self._wire.get_write_buffer_size()
@@ -294,7 +299,7 @@ class Link(asyncio.Protocol):
         self._read(data, monotonic() + SLICE_S)
 
     def _read(self, data: bytes, until_s: float) -> None:
-        """Reads a slice. The rest waits for the next one, and so does the socket."""
+        """Parse input until `until_s`. If input remains, pause the socket and schedule the next slice."""
         self._heard = True
         try:
             left = self.reader.feed(data, until_s)
@@ -311,7 +316,7 @@ class Link(asyncio.Protocol):
             self._next_slice = self._loop.call_soon(self._read_on)
 
     def _read_on(self) -> None:
-        """Reads the next slice. The answers to the last one were posted in this turn."""
+        """Write the replies to the previous slice, and parse the next slice."""
         if self._turn:
             self._flush()
         self._next_slice = None
@@ -334,8 +339,8 @@ class Link(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if not self._gone.done():
             self._gone.set_result(None)
-        if self._next_slice is not None:  # messages came before the loss, and were not read yet
-            self.hold_back()  # there is nothing left to write to
+        if self._next_slice is not None:  # deliver the messages that arrived before the loss
+            self.hold_back()  # the socket can no longer be written
             self._read(b"", inf)
         much = self.reader.octets - self._read_before > MUCH
         why = f"{type(exc).__name__}: {exc}" if exc else "the server closed the connection"
@@ -368,10 +373,10 @@ class Link(asyncio.Protocol):
     def receiver_failed(self, interest: Interest, error: Exception) -> None:
         self._owner.receiver_failed(interest, error)
 
-    # the end
+    # closing
 
     def lose(self, reason: str) -> None:
-        """Ends the link now; nothing more is written. A second call does nothing."""
+        """End the connection without further writes, and notify the owner. A second call does nothing."""
         if not self.alive:
             return
         self._error = f"{self._error}; {reason}" if self._error else reason
@@ -381,7 +386,7 @@ class Link(asyncio.Protocol):
             self._owner.link_lost(self, self._error)
 
     def abandon(self) -> None:
-        """Ends the link now, without telling the owner."""
+        """End the connection at once, without notifying the owner."""
         self.alive = False
         _open.discard(self)
         self._quiet = True
@@ -403,17 +408,19 @@ class Link(asyncio.Protocol):
             self._wire.abort()
 
     def leave_to_parent(self) -> None:
-        """In a process that was forked: lets go of the connection, which goes on in the process that opened it. While
-        this one held it, the server would take that for alive."""
+        """In a forked child, release the socket, which the parent continues to use.
+
+        If the child kept the socket open, the server would not notice when the parent dies.
+        """
         self.alive = False
         connection = self._wire.get_extra_info("socket") if self._wire is not None else None
         if connection is not None and connection.fileno() >= 0:
             nothing = os.open(os.devnull, os.O_RDWR)
-            os.dup2(nothing, connection.fileno())  # the number stays taken: others here hold it, too
+            os.dup2(nothing, connection.fileno())  # other objects still refer to this descriptor number
             os.close(nothing)
 
     async def close(self, timeout_s: float) -> None:
-        """Writes pending messages and closes, in `timeout_s` at most. The owner is not notified."""
+        """Write pending messages and close within `timeout_s`, without notifying the owner."""
         self._quiet = True
         try:
             async with asyncio.timeout(timeout_s):
@@ -430,13 +437,13 @@ class Link(asyncio.Protocol):
 
 
 def _retrieve(answered: asyncio.Future[None]) -> None:
-    """Marks the error of a ping as seen, because not every caller waits for the answer."""
+    """Mark the exception of a ping as retrieved, because not every caller awaits the PONG."""
     if not answered.cancelled():
         answered.exception()
 
 
 def too_large(size: int, limit: int, subject: str) -> PayloadTooLarge:
-    """The error for a message of `size` bytes, headers included."""
+    """Return the error for a message of `size` bytes, including headers."""
     return PayloadTooLarge(
         f"{size} bytes, headers included, to {subject!r} exceed the broker's max_payload of {limit}: "
         "send less in one message, or raise max_payload in its configuration"

@@ -1,16 +1,18 @@
-"""Two links of one transport for a moment, so that neither a message is lost nor one comes twice, nor out of order.
+"""Switches a transport to a new connection without losing, duplicating or reordering messages.
 
-The new link subscribes to all subjects while the old one still receives. Messages on the new link wait until the old
-one has unsubscribed, and both have received everything that the server had for them. Messages that came on both links
-are then delivered once. Outgoing messages go to the new link, and wait until the server has read everything from the
-old one.
+The new connection subscribes to all subjects while the old connection still receives. Messages on the new connection
+are held until the old connection has unsubscribed and both have received everything that the server had for them.
+Messages that arrived on both connections are then delivered once. Outgoing messages go to the new connection, but wait
+until the server has read everything from the old connection.
 
-A broker may accept an answer only on the connection that brought the request (`allow_responses`). So the old link stays
-for a while, for the answers to its requests. It is closed when the server has read them all.
+A broker may accept a reply only on the connection that received the request (``allow_responses``). The old connection
+therefore stays open for a while, and is closed when the server has read all of its replies.
 
-Invariants: messages wait for a round trip of both links, `ROUND_TRIP_S` at most. Their order is kept, except for
-messages to a queue group that are under way at that moment. Two messages count as one only if all their bytes are
-equal, which those of two frames never are.
+Invariants:
+
+* Messages are held for one round trip on both connections, and for at most `ROUND_TRIP_S`.
+* Order is preserved, except for messages to a queue group that are in flight during the switch.
+* Two messages count as duplicates only if all their bytes are equal, which is never true of two different frames.
 """
 
 from __future__ import annotations
@@ -25,25 +27,25 @@ from ._protocol import Interest, View
 from ._subscriptions import NatsSubscription
 
 ROUND_TRIP_S = 2.0
-"""Seconds that the old link is waited for."""
+"""The maximum wait for the old connection, in seconds."""
 LINGER_S = 10.0
-"""Seconds that the old link stays for answers."""
+"""Seconds for which the old connection stays open for replies."""
 ORDER_S = 1.0
-"""Seconds that the new link waits for the last answers on the old one. Its pings wait, too, and must not seem lost."""
+"""The maximum seconds that the new connection waits for the old one's last replies. Its pings must not time out."""
 MOST_ASKED = 65536
 FRAME = b"\0"
-"""The first byte of a frame, and of no other message."""
+"""The first byte of every frame. No other message starts with it."""
 
 _Key = tuple[int, str, bytes, str]
 _Held = tuple[int, str, bytes, str, Headers | None]
 
 
 class Handover:
-    """From one link to the next.
+    """Holds and deduplicates incoming messages while two connections are subscribed.
 
     Args:
-        table: the transport's subscriptions, by number.
-        failed: told of a receiver that raised.
+        table: The transport's subscriptions, by id.
+        failed: Called when a receiver raises an exception.
     """
 
     def __init__(self, table: Mapping[int, NatsSubscription], failed: Callable[[Interest, Exception], None]) -> None:
@@ -56,12 +58,14 @@ class Handover:
         self.new: View = _Tapped(table, self._came_by_new)
 
     def begin(self) -> None:
-        """The new link subscribes now. Earlier messages of the old one do not count."""
+        """Start to track duplicates, because the new connection is about to subscribe."""
         self._seen.clear()
 
     def release(self) -> None:
-        """Both links have received everything. Delivers the held messages, except those that the old link has received,
-        too."""
+        """Deliver the held messages that did not also arrive on the old connection.
+
+        Call this when both connections have received everything.
+        """
         held, self._held = self._held or [], None
         for number, subject, body, reply, headers in held:
             interest = self._table.get(number)
@@ -72,18 +76,18 @@ class Handover:
                 interest.receiver(subject, body, reply, headers)
             except Exception as error:
                 self._failed(interest, error)
-        # Another server may deliver later what the old link has received. Frames are never equal, so they show that.
+        # In a cluster, another server may deliver a duplicate later. Keep the keys of frames, which are unique.
         self._seen = Counter({key: count for key, count in self._seen.items() if key[2][:1] == FRAME and count > 0})
 
     def _told(self, interest: NatsSubscription, key: _Key) -> bool:
-        """Whether the old link has brought it."""
+        """Whether the old connection has already delivered this message."""
         if interest.queue or self._seen[key] <= 0:
             return False
         self._seen[key] -= 1
         return True
 
     def by_old(self, reply: str) -> bool:
-        """Whether an answer to `reply` has to go by the old link: no request with it has come by the new one."""
+        """Whether a reply must use the old connection, because its request did not arrive on the new connection."""
         return reply not in self._asked
 
     def _came_by_old(self, number: int, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
@@ -108,8 +112,10 @@ class Handover:
 
 
 async def last_answers(old: Link, new: Link | None) -> None:
-    """Waits until the server has read all that the old link has sent, for `LINGER_S` at most. Messages of the new link
-    wait for that, so that they overtake nothing."""
+    """Wait for up to `LINGER_S` until the server has read everything that the old connection has sent.
+
+    The new connection holds its messages meanwhile, so that they cannot overtake those replies.
+    """
     read = old.ping()
     if new is not None:
         new.hold_back()
@@ -121,7 +127,7 @@ async def last_answers(old: Link, new: Link | None) -> None:
 
 
 class _Tapped:
-    """The subscriptions as one link's reader sees them for the time being."""
+    """A view of the subscriptions that redirects one connection's messages during a handover."""
 
     __slots__ = ("_table", "_take")
 

@@ -1,6 +1,6 @@
-"""The address of a NATS broker and the credentials for it: an `Endpoint`, and the servers that its URL names.
+"""The address and credentials of a NATS broker, and the parsing of its URL.
 
-Invariants: neither the `repr` of anything here nor the text of an error holds a secret. Everything is frozen.
+All values are frozen. No `repr` and no error message contains a secret.
 """
 
 from __future__ import annotations
@@ -17,21 +17,22 @@ DEFAULT_PORT = 4222
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """A broker and the credentials for it. These values override those in the URL.
+    """The address of a broker, and the credentials for it. These credentials override any in the URL.
 
     Attributes:
-        url: ``nats://host:port`` or ``tls://host:port``, with ``user:password@`` or ``token@`` before the host where
-            wanted (percent-encoded); several joined by commas are servers of one cluster.
-        user: with `password`.
-        password: with `user`.
-        token: in place of the two.
-        creds_file: path of a ``.creds`` file (a JWT and its seed), read at each attempt. Needs ``nkeys``.
-        nkey_seed: the seed itself. Needs ``nkeys``.
-        jwt: a user's JWT, with `sign`.
-        sign: signs the server's nonce, so that the key itself can stay elsewhere.
-        tls: how to check the server, and the client's certificate. Given, the link must be TLS.
-        tls_first: the server expects the TLS handshake before it says anything (``handshake_first``).
-        tls_hostname: the name its certificate must hold, where it is not the URL's.
+        url: ``nats://host:port`` or ``tls://host:port``, optionally with percent-encoded ``user:password@`` or
+            ``token@`` before the host. Separate the servers of a cluster with commas.
+        user: The user name, which is used with `password`.
+        password: The password of `user`.
+        token: An authentication token, instead of a user and password.
+        creds_file: The path of a ``.creds`` file with a JWT and its seed. It is read for each connection attempt, and
+            requires the ``nkeys`` package.
+        nkey_seed: An NKEY seed. It requires the ``nkeys`` package.
+        jwt: A user JWT, which is used with `sign`.
+        sign: Signs the server's nonce, so that the key can be stored elsewhere.
+        tls: The TLS context that verifies the server and holds the client certificate. Setting it requires TLS.
+        tls_first: Whether the server expects the TLS handshake before it sends INFO (``handshake_first``).
+        tls_hostname: The name that the server's certificate must contain, if it differs from the URL's host.
     """
 
     url: str = field(repr=False)
@@ -49,7 +50,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Server:
-    """One server of an endpoint. `secure`: nothing may be told to it but over TLS."""
+    """One server of an endpoint. If `secure` is set, nothing may be sent to the server without TLS."""
 
     host: str
     port: int
@@ -60,7 +61,7 @@ class Server:
 
     @property
     def where(self) -> str:
-        """``host:port``."""
+        """The address as ``host:port``."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @property
@@ -70,11 +71,11 @@ class Server:
 
 
 def servers(endpoint: Endpoint) -> tuple[Server, ...]:
-    """The servers that an endpoint's URL names, in its order.
+    """Return the servers in an endpoint's URL, in order.
 
     Raises:
-        UnknownScheme: neither ``nats`` nor ``tls``.
-        ConfigurationError: not a URL of a host and a port.
+        UnknownScheme: The scheme is neither ``nats`` nor ``tls``.
+        ConfigurationError: The URL has no valid host and port.
     """
     scheme = "nats"
     found: list[Server] = []
@@ -106,16 +107,18 @@ def _server(endpoint: Endpoint, url: str) -> Server:
 
 
 def _split(url: str) -> tuple[str, int, SplitResult]:
-    """Host, port and parts. The errors of `urlsplit` are not passed on: they quote the URL, and so its password."""
+    """Return the host, port and parts of a URL. Errors of `urlsplit` are replaced, because they quote the password."""
     try:
         parts = urlsplit(url)
         host = parts.hostname
     except ValueError:
         host = parts = None
     if not host or parts is None:
-        raise ConfigurationError("a NATS URL names no host: write nats://host:port, user:password@ encoded")
+        raise ConfigurationError(
+            "a NATS URL has no host. Write nats://host:port, and percent-encode any user and password."
+        )
     try:
         return host, parts.port or DEFAULT_PORT, parts
     except ValueError:
-        text = "the port of a NATS URL is no number from 1 to 65535: write nats://host:4222, say"
+        text = "the port of a NATS URL must be a number from 1 to 65535, as in nats://host:4222"
         raise ConfigurationError(f"{text}; in a password, write / as %2F, ? as %3F and # as %23") from None

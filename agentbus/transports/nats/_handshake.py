@@ -1,13 +1,15 @@
-"""Opens a link: nats-py shakes hands with one server, then a `Link` takes its socket over.
+"""Opens a connection: nats-py performs the handshake with one server, and a `NatsConnection` takes over its socket.
 
-Invariants: CONNECT, the one line with credentials in it, is not even built before the socket is TLS where that was
-asked for; every attempt ends by its deadline and leaves no socket behind when it fails; no error text holds a secret.
+This is the only module that imports nats-py, and it uses nats-py only to connect and authenticate. nats-py buffers
+messages while it is disconnected, closes permanently on any ``-ERR``, ends its read loop when a callback raises, and
+needs a queue and a task for each subscription. None of that fits the guarantees of `Transport`. The module relies on
+some private names of nats-py, whose version is checked on import.
 
-nats-py connects and authenticates, and does no more. It buffers while it is disconnected, closes for good on any
-``-ERR``, ends its read loop when a callback raises, and needs a queue and a task for each subscription. The `Transport`
-interface promises otherwise. This uses some private names of nats-py, which are checked when the module is imported.
+Invariants:
 
-The only module that imports nats.
+* If TLS is required, the CONNECT line, which contains the credentials, is not even built before TLS is established.
+* Every attempt ends by its deadline, and a failed attempt leaves no open socket.
+* No error message contains a secret.
 """
 
 from __future__ import annotations
@@ -32,42 +34,44 @@ from ._endpoint import Endpoint, Server
 from ._protocol import View
 
 CLIENT_FLOOR = (2, 16)
-"""nats-py before it lets a line break in a subject inject protocol commands."""
+"""Older versions of nats-py let a line break in a subject inject protocol commands."""
 SERVER_FLOOR = (2, 14)
 
 _NONCE = re.compile(r"[A-Za-z0-9+/_=-]{1,128}")
 _NAMES = (62, 63, 64)
-"""OpenSSL's codes for a certificate that is trusted, and of another host, mail or address."""
+"""OpenSSL's error codes for a trusted certificate with the wrong host name, email address or IP address."""
 _DENIED = ("authorization", "authentication", "account", "credential", "revoked", "not allowed")
 
 
 class TlsRefused(NotConnected):
-    """There is no trustworthy TLS to this server. Trying again without a change does not help."""
+    """The server offers no TLS, or its certificate is not trusted. A retry with the same settings cannot help."""
 
     retryable = False
 
 
 def check_nonce(nonce: object, where: str) -> None:
-    """Raises `NotConnected` if a server requests a signature of anything but a nonce. The same key signs the frames of
-    an identity, so a server that could choose the signed bytes could send in its name. A nonce is base64. All other
-    signed values have a space, a dot, a zero byte or a line break in them."""
+    """Raise `NotConnected` if a server asks for the signature of anything but a nonce.
+
+    The same key signs an identity's frames, so a server that could choose the signed bytes could impersonate the
+    identity. A nonce is base64, whereas all other signed values contain a space, a dot, a zero byte or a line break.
+    """
     if not isinstance(nonce, str) or not _NONCE.fullmatch(nonce):
-        raise NotConnected(f"{where} wants a signature of something other than a nonce: do not trust it")
+        raise NotConnected(f"{where} asked for a signature of something other than a nonce. Do not trust this server.")
 
 
 def version_of(text: str) -> tuple[int, ...]:
-    """``2.15.1-beta`` as (2, 15); () for an invalid version."""
+    """Parse ``2.15.1-beta`` as (2, 15). An invalid version gives an empty tuple."""
     head = text.split(".")[:2]
     return tuple(map(int, head)) if len(head) == 2 and all(part.isdigit() for part in head) else ()
 
 
 def _signing(sign: Callable[[bytes], bytes]) -> Callable[[str], bytes]:
-    """As nats-py wants to have a server's nonce signed."""
+    """Adapt a signing function to the signature callback of nats-py."""
     return lambda nonce: b64encode(sign(nonce.encode()))
 
 
 def check_client(version: str) -> None:
-    """Raises `ConfigurationError` when this nats-py is too old."""
+    """Raise `ConfigurationError` if this version of nats-py is too old."""
     if version_of(version) < CLIENT_FLOOR:
         raise ConfigurationError(f"nats-py {version} is too old: install nats-py 2.16 or newer")
 
@@ -76,7 +80,7 @@ check_client(importlib.metadata.version("nats-py"))
 
 
 class _Handshake(Client):
-    """nats-py's client up to the moment at which it is connected; it runs no task of its own after that."""
+    """A nats-py client that only connects. Its background tasks are disabled."""
 
     def __init__(self, server: Server) -> None:
         super().__init__()
@@ -102,12 +106,16 @@ class _Handshake(Client):
             name=name,
             error_cb=self._ignore,
             allow_reconnect=False,
-            connect_timeout=timeout_s,  # pyright: ignore[reportArgumentType]  # a float does as well
+            connect_timeout=timeout_s,  # pyright: ignore[reportArgumentType]  # a float works too
             **options,
         )
 
     def take_over(self, interests: View, owner: Owner) -> Link:
-        """The link, which keeps this client alive: its stream writer warns when it goes before the socket."""
+        """Hand the socket to a new connection.
+
+        The connection keeps this client alive, because the stream writer warns if it is collected before the socket
+        closes.
+        """
         transport = self._transport
         assert isinstance(transport, TcpTransport)
         reader, writer = transport._io_reader, transport._io_writer  # pyright: ignore[reportPrivateUsage]
@@ -115,33 +123,33 @@ class _Handshake(Client):
         assert writer is not None
         link = _ClientLink(self, self._server.where, dict(self._server_info), interests, owner)
         early = bytes(reader._buffer)  # pyright: ignore
-        link.take_over(writer.transport, early)  # pyright: ignore[reportArgumentType]  # a Transport, not only its half
+        link.take_over(writer.transport, early)  # pyright: ignore[reportArgumentType]  # it can also read
         return link
 
     def abort(self) -> None:
-        """Leaves no socket behind."""
+        """Close any socket that the handshake has opened."""
         transport = self._transport
         if isinstance(transport, TcpTransport):
             for writer in (transport._io_writer, transport._bare_io_writer):  # pyright: ignore[reportPrivateUsage]
                 if writer is not None:
                     writer.transport.abort()
 
-    # nats-py's own machinery, switched off
+    # These overrides disable nats-py's own error reporting, I/O and reconnecting.
 
     async def _ignore(self, error: Exception) -> None:
-        """An error that is raised, or told by the link, as well."""
+        """Ignore the error, because it is also raised or reported by the connection."""
 
     async def _read_loop(self) -> None:
-        """The link reads."""
+        """Do nothing, because `NatsConnection` reads the socket."""
 
     async def _ping_interval(self) -> None:
-        """The link pings."""
+        """Do nothing, because `NatsConnection` sends the pings."""
 
     async def _flusher(self) -> None:
-        """The link writes."""
+        """Do nothing, because `NatsConnection` writes to the socket."""
 
     async def _select_next_server(self) -> None:
-        """One attempt to connect to one server. `reconnect` decides what follows."""
+        """Make one attempt to connect to one server. `ConnectionSupervisor` decides whether to retry."""
         server = self._server_pool[0]
         await self._connect_to_server(server)
         self._current_server = server
@@ -155,9 +163,9 @@ class _Handshake(Client):
         assert isinstance(transport, TcpTransport)
         writer = transport._io_writer  # pyright: ignore[reportPrivateUsage]
         if self._server.secure and (writer is None or writer.get_extra_info("ssl_object") is None):
-            raise _no_tls(self._server.where)  # nats-py 2.17 finds it out itself
+            raise _no_tls(self._server.where)  # nats-py 2.17 detects this itself
         if writer is not None and writer.get_extra_info("ssl_object") is not None:
-            # nats-py makes the protocol by hand, and asyncio would warn when the server hangs up now.
+            # nats-py creates the protocol manually, so asyncio would warn if the server closed the connection now.
             writer.transport.get_protocol()._over_ssl = True  # pyright: ignore
         if self._signature_cb is not None and "nonce" in self._server_info:
             check_nonce(self._server_info["nonce"], self._server.where)
@@ -165,7 +173,7 @@ class _Handshake(Client):
 
 
 class _ClientLink(Link):
-    """A link and the client that opened it."""
+    """A connection that keeps a reference to the nats-py client that opened it."""
 
     def __init__(self, client: Client, where: str, info: dict[str, Any], interests: View, owner: Owner) -> None:
         super().__init__(where, info, interests, owner)
@@ -174,9 +182,11 @@ class _ClientLink(Link):
 
 @asynccontextmanager
 async def cancellations_kept() -> AsyncGenerator[None]:
-    """Raises `CancelledError` at the end when this task was cancelled within, and nothing came of it. On Python 3.11
-    `asyncio.wait_for`, with which nats-py connects, swallows a cancellation that comes together with its result: a
-    caller's timeout would be lost, and a caller that tries again and again would do so for ever."""
+    """Raise `CancelledError` on exit if the task was cancelled inside the block and the cancellation was swallowed.
+
+    nats-py connects with `asyncio.wait_for`, which on Python 3.11 swallows a cancellation that coincides with its
+    result. The caller's timeout would be lost, and a caller that retries would retry forever.
+    """
     task = asyncio.current_task()
     assert task is not None
     before = task.cancelling()
@@ -197,13 +207,13 @@ async def open_link(
     context: ssl.SSLContext | None,
     timeout_s: float,
 ) -> Link:
-    """A link to `server`.
+    """Open a connection to `server`.
 
     Raises:
-        NotConnected: refused, silent, or not a NATS server.
-        TlsRefused: no TLS, or a certificate that is not trusted.
-        Unauthorized: the server does not accept the credentials, or they can't be read.
-        ConfigurationError: a package that these credentials need is missing.
+        NotConnected: The server refused the connection, did not respond, or is not a NATS server.
+        TlsRefused: The server offers no TLS, or its certificate is not trusted.
+        Unauthorized: The credentials were rejected, or cannot be read.
+        ConfigurationError: A package that these credentials need is missing.
     """
     client = _Handshake(server)
     done = False
@@ -211,7 +221,7 @@ async def open_link(
         async with asyncio.timeout(timeout_s), cancellations_kept():
             await client.open(endpoint, name, context, timeout_s)
         if not client.is_connected:
-            raise NotConnected(f"{server.where} hung up during the handshake: look into its log")
+            raise NotConnected(f"{server.where} closed the connection during the handshake. Check the server's log.")
         link = client.take_over(interests, owner)
         done = True
         return link
@@ -227,7 +237,7 @@ async def open_link(
 
 
 def _explained(error: Exception, server: Server, timeout_s: float, *, identity: bool) -> Exception:
-    """The error of a failed attempt, with the remedy. `identity`: whether it used an identity of a realm."""
+    """Translate the error of a failed attempt, and add a remedy. `identity` says whether a realm identity was used."""
     where = server.where
     if isinstance(error, TimeoutError):
         return NotConnected(
@@ -237,12 +247,12 @@ def _explained(error: Exception, server: Server, timeout_s: float, *, identity: 
     if isinstance(error, ssl.SSLCertVerificationError) and identity and error.verify_code not in _NAMES:
         return TlsRefused(
             f"the certificate of {where} is not trusted ({error.verify_message}): this realm's authority has not "
-            "signed it. Is that the server of another realm, or was the realm made anew?"
+            "signed it. Check whether the server belongs to another realm, or whether the realm was created again."
         )
     if isinstance(error, ssl.SSLCertVerificationError):
         return TlsRefused(
             f"the certificate of {where} is not trusted ({error.verify_message}): pass tls=ssl.create_default_context("
-            "cafile=...) with the authority that signed it, and use a host name that it holds"
+            "cafile=...) with the authority that signed it, and use a host name that the certificate contains"
         )
     if isinstance(error, ssl.SSLError):
         return TlsRefused(f"TLS with {where} failed ({error.reason or type(error).__name__}): check both certificates")
@@ -257,25 +267,27 @@ def _unreachable(error: OSError, where: str, *, identity: bool) -> Exception:
     if error.filename:
         return Unauthorized(f"the credentials for {where} can't be read: {error.strerror}: {error.filename}")
     own = not identity and where.startswith(("127.", "localhost:", "[::1]:"))
-    hint = "check the address, or leave the URL out: a server is started then" if own else "or check the address"
+    hint = "check the address, or leave the URL out to start an embedded server" if own else "or check the address"
     return NotConnected(f"{where} can't be reached ({error}): start a nats-server there, {hint}")
 
 
 def _no_tls(where: str) -> TlsRefused:
     return TlsRefused(
-        f"{where} offers no TLS: credentials were not sent; configure tls on the server, or write nats:// to go without"
+        f"{where} offers no TLS, so the credentials were not sent. Configure TLS on the server, or use nats:// to "
+        "connect without TLS."
     )
 
 
 def _refused(text: str, where: str, *, identity: bool) -> Exception:
-    if "maximum" in text.lower():  # connections: another may end
-        return NotConnected(f"{where} takes no more connections now: {text}")
+    if "maximum" in text.lower():  # the connection limit is temporary, because another client may disconnect
+        return NotConnected(f"{where} accepts no more connections at the moment: {text}")
     if "secure connection not available" in text.lower():
         return _no_tls(where)
     if identity and any(word in text.lower() for word in _DENIED):
         return Unauthorized(
-            f"{where} refused this identity ({text}): it was revoked, or its realm knows its issuer no more: agentbus "
-            "identity enroll makes a new one"
+            f"{where} refused this identity ({text}): it was revoked, or its realm no longer trusts its issuer. Run "
+            "agentbus "
+            "identity enroll to create a new identity."
         )
     if any(word in text.lower() for word in _DENIED):
         return Unauthorized(f"{where} refused the credentials ({text}): check user and password, token or creds")

@@ -1,7 +1,8 @@
-"""JetStream for the transport: streams, durable publishing, and the API for consumers.
+"""The JetStream client of a transport: stream management, and API calls with retries.
 
-Invariants: a message is stored under one id however often it is tried; every call ends by its deadline.
-Temporary failures (no link, no leader, JetStream not up yet) are tried again until then, refusals are not.
+A message keeps its id across all attempts, and every call ends by its deadline. Temporary failures, such as a lost
+connection, a missing leader or a JetStream that is still starting, are retried until the deadline. Permanent errors are
+raised at once.
 
 Reference: https://docs.nats.io/reference/reference-protocols/nats_api_reference and NATS ADR-1.
 """
@@ -13,6 +14,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
@@ -20,34 +22,34 @@ from ._api_requests import Answer, Inbox, Outcome, Wire
 from ._batch_publisher import Bursts
 
 FIRST_TRY_S = 1.0
-"""Seconds that the first attempt waits for its answer; each further one waits twice as long."""
+"""The timeout of the first attempt in seconds. It doubles after each timeout, up to `LONGEST_TRY_S`."""
 LONGEST_TRY_S = 8.0
 PAUSE_S = 0.1
-"""Seconds before a temporary refusal is tried again; doubled each time up to `LONGEST_PAUSE_S`."""
+"""Seconds before a temporary error is retried. The delay doubles each time, up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 1.0
 
 STREAM_DIFFERS = 10058
 STREAM_MISSING = 10059
 CONSUMER_EXISTS = (10105, 10148)
 _TOO_FEW_SERVERS = 10005
-"""For a stream's copies: for good, or while a cluster forms, which it says in the same words."""
+"""There are too few servers for a stream's replicas. The error is the same while a cluster is still forming."""
 _AGAIN = (10118, 10119, 10158, 10176)
-"""A stream, or a consumer, whose server is away; an id whose first attempt is under way; a batch of which a part was
-lost, so that nothing of it is stored."""
+"""Temporary errors: a stream or a consumer is offline, the first attempt with this id is still in progress, or part of
+a batch was lost and none of it was stored."""
 _NO_STORAGE, _STREAM_FULL = 10047, 10077
 _REMEDIES = {
-    _NO_STORAGE: "ask for less by max_bytes, of StreamLimits or Bucket.open, or give the servers more storage",
+    _NO_STORAGE: "lower max_bytes in StreamLimits or Bucket.open, or give the servers more storage",
     _STREAM_FULL: "purge what is not needed any more, or raise max_bytes",
 }
-"""Permanent refusals that have the code of a temporary one."""
+"""Remedies for permanent errors that have the status code of a temporary error."""
 
 
 _REVISION = "agentbus-revision"
-"""In a stream's metadata: see `StreamSpec.revision`."""
+"""The key of `StreamSpec.revision` in a stream's metadata."""
 
 
 class ApiError(StorageFailed):
-    """JetStream has refused. `number` is its ``err_code``, `reason` its text, and `stream` the stream, if any."""
+    """JetStream returned an error. `number` is its ``err_code``, `reason` its text, and `stream` its stream, if any."""
 
     def __init__(self, text: str, number: int, reason: str = "", stream: str = "") -> None:
         super().__init__(text)
@@ -57,50 +59,51 @@ class ApiError(StorageFailed):
 
 
 class FullError(ApiError, StorageFull):
-    """JetStream said that a stream is full."""
+    """JetStream reported that a stream is full."""
 
     retryable = False
 
 
 class JetStream:
-    """JetStream over one transport."""
+    """Manages streams and calls the JetStream API over one transport."""
 
     __slots__ = ("_bursts", "_made", "_making", "inbox", "wire")
 
     def __init__(self, wire: Wire) -> None:
         self.wire = wire
         self._made: dict[str, StreamSpec] = {}
-        self._making: set[str] = set()  # the streams that somebody who stores is making again
+        self._making: set[str] = set()  # the streams that a publisher is currently recreating
         self.inbox = Inbox(wire)
         self._bursts: dict[str, Bursts] = {}
 
     def bursts_to(self, subject: str) -> Bursts | None:
-        """What stores messages to that subject together; None if its stream is not one for that, or not known."""
+        """Return the batch publisher for a subject, or None if its stream is unknown or does not allow batching."""
         for prefix, bursts in self._bursts.items():
             if subject.startswith(prefix):
                 return bursts
         return None
 
     def lose(self) -> None:
-        """The link was lost: no answer will come."""
+        """End all pending requests, because the connection was lost."""
         self.inbox.lose()
         for bursts in self._bursts.values():
             bursts.lose()
 
     def close(self) -> None:
-        """Ends all that waits for an answer."""
+        """End all pending requests, because the transport is closing."""
         self.inbox.close()
         for bursts in self._bursts.values():
             bursts.lose()
 
     async def api(self, call: str, request: dict[str, Any], what: str, deadline: float) -> dict[str, Any]:
-        """Calls ``$JS.API.{call}``; `what` begins the text of an error. Raises `ApiError`, `StorageFailed`,
-        `NotConnected`."""
+        """Call ``$JS.API.{call}``, and return the reply. `what` is the start of any error message.
+
+        Raises `ApiError`, `StorageFailed` or `NotConnected`.
+        """
         return await self.tried(f"$JS.API.{call}", json.dumps(request).encode(), None, what, deadline)
 
     async def ensure_stream(self, spec: StreamSpec, timeout_s: float) -> None:
-        """See `Transport.ensure_stream`. A stream that disappears later is made again by the first operation that needs
-        it."""
+        """See `Transport.ensure_stream`. If the stream disappears, the next operation that needs it recreates it."""
         await self._ensure(spec, timeout_s)
         for subject in spec.subjects if spec.bursts else ():
             if subject.endswith(".>") and subject[:-1] not in self._bursts:
@@ -109,12 +112,12 @@ class JetStream:
     async def _ensure(self, spec: StreamSpec, timeout_s: float) -> None:
         deadline = asyncio.get_running_loop().time() + timeout_s
         self._made[spec.name] = spec
-        what = f"stream {spec.name!r} could not be made"
+        what = f"stream {spec.name!r} could not be created"
         settings = _settings(spec)
         wanted = {"name": spec.name, "subjects": list(spec.subjects), **_fixed(), **settings}
 
-        # Step 1: create it. The server also accepts this if the stream exists with equal settings. Without room for
-        # another stream of that size, it refuses this for an existing stream, too.
+        # Step 1: create the stream. This also succeeds if it exists with equal settings. If there is no room for
+        # another stream of that size, the server refuses even though the stream exists.
         try:
             await self.api(f"STREAM.CREATE.{spec.name}", wanted, what, deadline)
             return
@@ -123,17 +126,17 @@ class JetStream:
                 raise
             refused = error
 
-        # Step 2: the stream exists, perhaps with other settings. It keeps those for which this spec has only a default,
-        # and limits whose change would lose messages.
+        # Step 2: the stream exists, perhaps with other settings. It keeps the settings for which this spec has only a
+        # default, and the limits whose change would lose messages.
         try:
             found = (await self.api(f"STREAM.INFO.{spec.name}", {}, what, deadline))["config"]
         except ApiError as error:
             raise refused if error.number == STREAM_MISSING else error from None
         if kept := spec.kept(_spec_of(found)):
-            remedy = "shrink=True lets it lose messages or copies"
+            remedy = "pass shrink=True to allow the loss of messages or replicas"
             self.wire.note("stream", f"stream {spec.name!r} keeps {'; '.join(kept)}: {remedy}")
 
-        # Step 3: change what differs. All other settings are sent as they are, because an update replaces all of them.
+        # Step 3: update the settings that differ. The others are sent unchanged, because an update replaces all.
         changed = {**found, **needed_changes(spec, found)}
         if changed != found:
             await self.api(
@@ -159,23 +162,27 @@ class JetStream:
         return Position(found["delivered"]["stream_seq"], found["num_pending"])
 
     async def replicas(self, stream: str, deadline: float) -> int:
-        """The present number of copies of a stream, which may change at any time. Raises as `api`."""
-        what = f"how many copies stream {stream!r} has is not known"
+        """Return the current number of replicas of a stream, which may change at any time. Raises as `api` does."""
+        what = f"the number of replicas of stream {stream!r} is not known"
         found = (await self.api(f"STREAM.INFO.{stream}", {}, what, deadline))["config"]
         return int(found.get("num_replicas", 1))
 
     async def make_again(self, stream: str, deadline: float) -> bool:
-        """Makes a stream of `ensure_stream` again that was deleted, or lost by a server; False for any other.
-        Raises as `ensure_stream`."""
+        """Recreate a stream from `ensure_stream` that was deleted or lost. Return False for any other stream.
+
+        Raises the errors of `ensure_stream`.
+        """
         spec = self._made.get(stream)
         if spec is None:
             return False
-        self.wire.note("stream", f"stream {stream!r} has no leader now, or is gone: making it if it is missing")
+        self.wire.note(
+            "stream", f"stream {stream!r} has no leader, or is gone. It will be created again if it is missing."
+        )
         await self.ensure_stream(spec, max(0.0, deadline - asyncio.get_running_loop().time()))
         return True
 
     async def _make_again_for(self, subject: str, deadline: float) -> None:
-        """Makes the stream again that keeps a subject. One of all who store there does so; the others try again."""
+        """Recreate the stream that captures a subject. Only one publisher does this, while the others retry."""
         for name, spec in self._made.items():
             if any(matches(pattern, subject) for pattern in spec.subjects):
                 if name not in self._making:
@@ -195,14 +202,17 @@ class JetStream:
         deadline: float,
         first: Answer | None = None,
     ) -> dict[str, Any]:
-        """The first answer that is not a temporary refusal. `headers`: a function is called for each attempt. `first`:
-        the answer to the first attempt, if that was made. Raises as `api`."""
+        """Send a request with retries, and return the first reply that is not a temporary error.
+
+        `headers` may be a function, which is called for each attempt. `first` is the result of an attempt that the
+        caller has already made. Raises as `api` does.
+        """
         loop = asyncio.get_running_loop()
-        patience, pause, why = FIRST_TRY_S, PAUSE_S, ""
+        timeouts, pauses, why = 0, 0, ""
         while True:
             if first is None and not self.wire.connected:
                 await self.wire.until_connected(deadline)
-            until = min(deadline, loop.time() + patience)
+            until = min(deadline, loop.time() + backoff_s(timeouts, FIRST_TRY_S, LONGEST_TRY_S))
             try:
                 if first is None:
                     marks = headers() if callable(headers) else headers
@@ -214,31 +224,31 @@ class JetStream:
                 reply, said = _judged(answer, what)
                 if reply is not None:
                     return reply
-                # The error at the deadline gives the last reason. If the deadline cut this attempt short, its silence
-                # says less than the answer before it.
+                # The final error gives the last reason. If the deadline cut this attempt short, the previous reason is
+                # more informative than the timeout.
                 if not why or answer.outcome is not Outcome.LATE or until < deadline:
                     why = said
             left = deadline - loop.time()
             if left <= 0:
                 raise StorageFailed(f"{what} in time: {why}")
             if answer is not None and answer.outcome is Outcome.NO_RESPONDERS:
-                await self._make_again_for(subject, deadline)  # nobody listens to the subjects of a deleted stream
-            if answer is not None and answer.outcome is Outcome.LATE:  # the attempt itself was the pause
-                patience = min(2 * patience, LONGEST_TRY_S)
+                await self._make_again_for(subject, deadline)  # a deleted stream has no responders
+            if answer is not None and answer.outcome is Outcome.LATE:  # the timeout has served as the delay
+                timeouts += 1
             elif self.wire.connected:
-                await asyncio.sleep(min(pause, left))
-                pause = min(2 * pause, LONGEST_PAUSE_S)
+                await asyncio.sleep(min(backoff_s(pauses, PAUSE_S, LONGEST_PAUSE_S), left))
+                pauses += 1
 
 
 def _judged(answer: Answer, what: str) -> tuple[dict[str, Any] | None, str]:
-    """The reply, or None and why the same should be tried again. Raises `ApiError`, `StorageFailed`, `Closed`."""
+    """Return the reply, or None and the reason to retry. Raises `ApiError`, `StorageFailed` or `Closed`."""
     if answer.outcome is Outcome.CLOSED:
         raise Closed("the transport was closed")
     if answer.outcome is Outcome.DENIED:
         raise Unauthorized(f"{what}: {answer.body.decode()}")
     if answer.outcome is Outcome.NO_RESPONDERS:
         return None, (
-            "nobody answers: start most of the cluster's servers, enable jetstream on the server, or make the stream "
+            "nobody answers: start most of the cluster's servers, enable jetstream on the server, or create the stream "
             "with ensure_stream"
         )
     if answer.outcome is not Outcome.ANSWERED:
@@ -252,7 +262,7 @@ def _judged(answer: Answer, what: str) -> tuple[dict[str, Any] | None, str]:
         return reply, ""
     number: int = problem.get("err_code", 0)
     text: str = problem.get("description", "no reason given")
-    if number == _TOO_FEW_SERVERS and "storage" in text:  # enough servers, and none has room
+    if number == _TOO_FEW_SERVERS and "storage" in text:  # there are enough servers, but none has room
         number = _NO_STORAGE
     if number == _TOO_FEW_SERVERS:
         return None, f"{text}: start more servers, or ask for fewer replicas"
@@ -264,18 +274,18 @@ def _judged(answer: Answer, what: str) -> tuple[dict[str, Any] | None, str]:
 
 
 def nanoseconds(seconds: float) -> int:
-    """As JetStream counts time; fractions of a second are kept."""
+    """Convert seconds to JetStream's unit of time."""
     return round(seconds * 1_000_000_000)
 
 
 def needed_changes(spec: StreamSpec, found: dict[str, Any]) -> dict[str, Any]:
-    """The settings that must change in the stream configuration `found`, so that the stream fulfils `spec`."""
+    """Return the settings that must change so that the stream configuration `found` satisfies `spec`."""
     settings = _settings(spec.beside(_spec_of(found)))
     del settings["allow_direct"]  # other clients may use direct reads; agentbus does not
     for key in ("allow_msg_ttl", "allow_atomic", "allow_batched", "allow_rollup_hdrs", "discard"):
         if settings[key] in (False, "old"):
-            del settings[key]  # permissions of an existing stream stay, and so does its refusal when it is full
-    if "metadata" in settings:  # a server writes there, too
+            del settings[key]  # an existing stream keeps its permissions and its discard policy
+    if "metadata" in settings:  # the server adds its own metadata
         settings["metadata"] = {**found.get("metadata", {}), **settings["metadata"]}
     present: list[str] = found.get("subjects", [])
     missing = [subject for subject in spec.subjects if not any(matches(pattern, subject) for pattern in present)]
@@ -296,13 +306,13 @@ def _settings(spec: StreamSpec) -> dict[str, Any]:
         "allow_batched": spec.bursts,
         "allow_msg_ttl": spec.message_ttl,
         "allow_rollup_hdrs": spec.per_subject > 0,
-        "allow_direct": False,  # direct reads are answered by any copy, also by one that is behind
+        "allow_direct": False,  # any replica may answer a direct read, even a stale one
         **({"metadata": {_REVISION: str(spec.revision)}} if spec.revision else {}),
     }
 
 
 def _spec_of(found: dict[str, Any]) -> StreamSpec:
-    """The spec of a stream, from its configuration."""
+    """Convert a stream's JetStream configuration to a spec."""
     limits = StreamLimits(
         max_bytes=found.get("max_bytes", -1),
         max_age_s=found.get("max_age", 0) / 1_000_000_000,

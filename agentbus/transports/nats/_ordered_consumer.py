@@ -1,9 +1,9 @@
-"""Follows a stream by temporary push consumers. Each continues at the position of the one before.
+"""Follows a stream with a series of ephemeral push consumers, each of which resumes where the last one stopped.
 
-Invariants: the receiver gets growing sequences. A consumer is replaced if its numbers have a gap, if two heartbeats are
-missing, if its link was lost, or if the server ended it. Messages for a replaced consumer are ignored.
+The receiver gets increasing sequence numbers. A consumer is replaced if its messages have a gap, two heartbeats are
+missing, the connection was lost, or the server ended it. Messages for a replaced consumer are ignored.
 
-Reference: NATS ADR-17 (ordered consumers), ADR-9 (heartbeats and flow control).
+Reference: NATS ADR-17 (ordered consumers) and ADR-9 (heartbeats and flow control).
 """
 
 from __future__ import annotations
@@ -12,21 +12,23 @@ import asyncio
 import random
 import secrets
 from collections.abc import Callable
+from itertools import count
 from typing import Any
 
+from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
 from .._store_validation import own_headers
 from ._api_requests import Wire
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
-from ._pull_consumer import HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
+from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
 
 FORGOTTEN_S = 10.0
-"""Seconds after which the server drops a consumer without a subscriber."""
+"""Seconds after which the server deletes a consumer that has no subscriber."""
 
 
 class NatsFollowing:
-    """A running follower. See `agentbus.transport.Consumption`."""
+    """Delivers the messages of a stream in order, across reconnects. Implements `agentbus.transport.Consumption`."""
 
     __slots__ = (
         "_arrived",
@@ -83,7 +85,7 @@ class NatsFollowing:
         self._timer = self._loop.call_at(self._due, self._tick)
 
     async def begin(self, deadline: float) -> None:
-        """Makes the first consumer. Raises `StorageFailed`, `NotConnected`."""
+        """Create the first consumer. Raises `StorageFailed` or `NotConnected`."""
         try:
             await self._renew(deadline)
         except ApiError as error:
@@ -93,7 +95,7 @@ class NatsFollowing:
         self._begun = True
 
     def resume(self) -> None:
-        """There is a new link: goes on with a new consumer."""
+        """Continue with a new consumer after a reconnect."""
         if self._begun:
             self._replace("a new link")
 
@@ -109,7 +111,7 @@ class NatsFollowing:
         self._ended(self)
 
     async def finish(self) -> None:
-        """Stops, and waits for the task that makes a consumer to end."""
+        """Stop, and wait for any task that is creating a consumer."""
         self.stop()
         if self._renewing is not None:
             await asyncio.wait((self._renewing,), timeout=1.0)
@@ -123,7 +125,7 @@ class NatsFollowing:
             return
         sequence, number, time_s = _place(reply)
         if number != self._expected:
-            self._replace(f"message {number} of the consumer came in place of {self._expected}")
+            self._replace(f"message {number} of the consumer arrived instead of {self._expected}")
             return
         self._expected += 1
         if self._arrived is not None and sequence <= self._arrived:
@@ -156,7 +158,7 @@ class NatsFollowing:
     # consumers
 
     def _replace(self, why: str) -> None:
-        """Makes another consumer, in a task of its own."""
+        """Start a task that replaces the consumer."""
         if self._stopped:
             return
         self._leave()
@@ -165,8 +167,7 @@ class NatsFollowing:
             self._renewing = self._loop.create_task(self._renewed(), name=f"nats-follower:{self.stream}")
 
     async def _renewed(self) -> None:
-        pause = 0.1
-        while True:
+        for attempt in count():
             try:
                 await self._renew(self._loop.time() + REPAIR_S)
                 break
@@ -174,12 +175,11 @@ class NatsFollowing:
                 pass
             except Exception as error:
                 self._wire.note("follower", f"{error}", error=error)
-            await asyncio.sleep(self._rng.uniform(0.0, pause))
-            pause = min(2 * pause, LONGEST_PAUSE_S)
+            await asyncio.sleep(backoff_s(attempt, FIRST_PAUSE_S, LONGEST_PAUSE_S, random=self._rng.random))
         self._renewing = None
 
     async def _renew(self, deadline: float) -> None:
-        """Listens on a fresh subject and makes a consumer that delivers to it."""
+        """Subscribe to a new subject, and create a consumer that delivers to it."""
         self._leave()
         self._name = secrets.token_hex(8)
         inbox = f"{self._inbox}.{self._name}"
@@ -217,11 +217,11 @@ class NatsFollowing:
 
     @property
     def _listening(self) -> bool:
-        """False once the consumer being made has been given up."""
+        """False if the consumer was abandoned while it was being created."""
         return self._interest is not None
 
     def _leave(self) -> None:
-        """Ends the consumer there is, here at once and at the server when it hears of it, or by itself soon."""
+        """Unsubscribe from the current consumer, and delete it if possible. Otherwise the server expires it."""
         if self._interest is None:
             return
         self._interest.unsubscribe()
@@ -230,12 +230,14 @@ class NatsFollowing:
             try:
                 self._wire.send(f"$JS.API.CONSUMER.DELETE.{self.stream}.{self._name}", b"")
             except AgentBusError:
-                return  # the server forgets it by itself
+                return  # the server expires the consumer
 
 
 def _place(reply: str) -> tuple[int, int, float]:
-    """The sequence in the stream, the number in the consumer and the time that an acknowledgement subject tells. See
-    `consumer.acknowledgement`."""
+    """Parse the stream sequence, the consumer sequence and the Unix time from an acknowledgement subject.
+
+    `_pull_consumer.acknowledgement` describes the format.
+    """
     tokens = reply.split(".")
     at = 5 if len(tokens) < 11 else 7
     return int(tokens[at]), int(tokens[at + 1]), int(tokens[at + 2]) / 1e9

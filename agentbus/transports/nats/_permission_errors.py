@@ -1,10 +1,10 @@
-"""Reports operations that the broker forbids to their callers.
+"""Turns the broker's permission violations into errors for the callers that caused them.
 
-A server only reports that it has refused a message or a subscription, so the requester would wait until its deadline.
-Here the refusal becomes an answer to the request: the error `Unauthorized`, in the headers of foreign agents' errors. A
-refused subscription becomes an error of the next `flush`.
+A server reports a rejected message or subscription only with an ``-ERR`` line, so a requester would wait until its
+deadline. This module answers the request locally with `Unauthorized`, using the error headers of plain NATS clients. A
+rejected subscription makes the next `flush` raise.
 
-Invariant: the memory is bounded: the newest `REPLIES` requests of the newest `SUBJECTS` subjects.
+Memory is bounded, because only the newest `REPLIES` requests of the newest `SUBJECTS` subjects are tracked.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ _SAID = re.compile(r"permissions violation for (publish|subscription) to \"([^\"
 
 
 class Denials:
-    """Of one transport.
+    """Matches the permission violations of one transport to its recent requests and subscriptions.
 
     Args:
-        interests: the transport's subscriptions.
-        failed: told of a receiver that raised.
+        interests: The transport's subscriptions.
+        failed: Called when a receiver raises an exception.
     """
 
     __slots__ = ("_asked", "_failed", "_interests", "_refused")
@@ -44,7 +44,7 @@ class Denials:
         self._refused: deque[str] = deque(maxlen=REFUSED)
 
     def asked(self, subject: str, reply: str) -> None:
-        """Something was sent to `subject`, and an answer is wanted at `reply`."""
+        """Record a request to `subject` that expects a reply on `reply`."""
         replies = self._asked.get(subject)
         if replies is None:
             replies = self._asked[subject] = deque(maxlen=REPLIES)
@@ -53,7 +53,7 @@ class Denials:
         replies.append(reply)
 
     def said(self, text: str) -> None:
-        """The server complained."""
+        """Handle an ``-ERR`` line from the server."""
         found = _SAID.search(text)
         if found is None:
             return
@@ -62,8 +62,9 @@ class Denials:
             self._refused.append(subject)
             return
         told = (
-            f"this identity may not send to {subject!r}: its role does not allow it (a realm of an older version gets "
-            "new permissions by agentbus realm push)"
+            f"this identity may not send to {subject!r}: its role does not allow it. If an older version created the "
+            "realm, "
+            "update its permissions with agentbus realm push."
         )
         headers = Denial(
             {
@@ -77,7 +78,7 @@ class Denials:
             self._answer(reply, headers)
 
     def _answer(self, reply: str, headers: Denial) -> None:
-        """Passes the refusal to the waiting caller, as an answer."""
+        """Deliver the denial to the waiting caller as a reply."""
         for interest in list(self._interests.table.values()):
             if matches(interest.subject, reply):
                 try:
@@ -86,7 +87,7 @@ class Denials:
                     self._failed(interest, error)
 
     def check(self) -> None:
-        """Raises `Unauthorized` for the subscriptions that were refused since it was last called."""
+        """Raise `Unauthorized` if any subscriptions were rejected since the last call."""
         if self._refused:
             refused = sorted(set(self._refused))
             self._refused.clear()

@@ -1,8 +1,8 @@
-"""The NATS client protocol, spelled: bytes in, calls out; values in, bytes out. No sockets, no loop, no nats-py.
+"""A parser and encoder for the NATS client protocol, without I/O.
 
-Invariants: `Reader.feed` accepts any chunking of a stream, and any pauses, and makes the same calls for each; an
-exception from a receiver is handed to `Events.receiver_failed` and stops nothing; a stream that is not the protocol
-raises `WireError` and the reader is of no further use.
+`ProtocolParser.feed` makes the same calls however the byte stream is split into chunks or paused. An exception in a
+receiver goes to `ProtocolEvents.receiver_failed`, and parsing continues. Invalid input raises `WireError`, after which
+the parser cannot be used.
 
 Reference: https://docs.nats.io/reference/reference-protocols/nats-protocol and NATS ADR-4 (headers).
 """
@@ -20,17 +20,17 @@ from ...errors import ConfigurationError, SubjectError
 from .._interface import NO_RESPONDERS, Headers, Receiver
 
 MAX_LINE = 1 << 20
-"""Bytes: no control line of a server is longer (an INFO that names a large cluster is the longest)."""
+"""The maximum length of a control line in bytes. The longest real line is the INFO of a large cluster."""
 
 LONGEST_SUBJECT = 1900
-"""Bytes of a subject: with a reply subject as long it still fits the server's control line of 4,096."""
+"""The maximum length of a subject in bytes. Two such subjects still fit into the server's line limit of 4,096."""
 
 PING = b"PING\r\n"
 PONG = b"PONG\r\n"
 
 _CACHE = 4096
 _TAB, _VERTICAL_TAB, _FORM_FEED = b"\t\v\f"
-"""As numbers, which Python finds in bytes several times as fast."""
+"""These are ints, because Python finds an int in bytes several times faster than a bytes object."""
 _HEADER_LINE = b"NATS/1.0"
 _BARE_NO_RESPONDERS = b"NATS/1.0 503\r\n\r\n"
 _ONLY_ID = re.compile(rb"NATS/1\.0\r\nNats-Msg-Id: ([!-~]+)\r\n\r\n").fullmatch
@@ -41,15 +41,15 @@ _BLANKS = re.compile(rb"[ \t]+")
 _HEADER_NAME = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+", re.ASCII)
 
 _Arguments = tuple[int, str, str, int, int]
-"""Subscription number, subject, reply, bytes of headers, bytes in all."""
+"""The subscription id, subject, reply subject, header size and total size of a message."""
 
 
 class WireError(Exception):
-    """The peer does not speak the NATS client protocol."""
+    """The peer sent data that is not the NATS client protocol."""
 
 
 class Interest:
-    """One subscription as the reader sees it; as small as can be, as there are tens of thousands."""
+    """The parser's view of a subscription. It is minimal, because there may be tens of thousands of them."""
 
     __slots__ = ("receiver",)
 
@@ -58,49 +58,49 @@ class Interest:
 
 
 class View(Protocol):
-    """Subscriptions, by number."""
+    """Looks up subscriptions by id."""
 
     def get(self, number: int, /) -> Interest | None: ...
 
 
 class Events(Protocol):
-    """Who is told of all that is not a message. Called synchronously, in the stream's order."""
+    """Receives everything from the server that is not a message. It is called synchronously, in stream order."""
 
     def ping_received(self) -> None:
-        """The server asks for a PONG."""
+        """The server sent a PING, and expects a PONG."""
         ...
 
     def pong_received(self) -> None:
-        """The server answers the oldest PING."""
+        """The server answered the oldest pending PING."""
         ...
 
     def info_received(self, body: bytes) -> None:
-        """The server has sent new information on itself, in JSON."""
+        """The server sent a new INFO message, whose body is JSON."""
         ...
 
     def error_received(self, text: str) -> None:
-        """The server complains; `text` without quotes."""
+        """The server sent ``-ERR``. `text` is the message without its quotes."""
         ...
 
     def receiver_failed(self, interest: Interest, error: Exception) -> None:
-        """A receiver raised."""
+        """A receiver raised an exception."""
         ...
 
 
 class Reader:
-    """Splits a server's byte stream and calls the receivers of `interests`, by subscription number.
+    """Parses a server's byte stream, and calls the receiver of each message's subscription.
 
-    A control line without a reply subject repeats for as long as a stream's bodies have one size: its parsed contents
-    are cached by its bytes (4,096 lines at most), which saves most of the parsing.
+    A control line without a reply subject repeats as long as the bodies have the same size. Up to 4,096 such lines are
+    cached, which saves most of the parsing.
 
     Args:
-        interests: the receivers.
-        events: gets everything else.
-        clock: seconds.
+        interests: The subscriptions, by id.
+        events: Receives everything that is not a message.
+        clock: Returns the time in seconds.
 
     Attributes:
-        messages: the number of messages read, also without a receiver.
-        octets: bytes of body and headers read.
+        messages: The number of messages read, including messages without a receiver.
+        octets: The number of body and header bytes read.
     """
 
     __slots__ = (
@@ -129,15 +129,17 @@ class Reader:
         self._subjects: dict[bytes, str] = {}
 
     def listen(self, interests: View) -> None:
-        """From the next bytes on, calls the receivers of these."""
+        """Use these subscriptions for all further input."""
         self._interests = interests
 
     def feed(self, data: bytes, until_s: float = inf) -> bool:
-        """Takes the next bytes of the stream, and reads at least a message, more while its clock is before `until_s`.
-        Returns whether it may have left some: then feed it again, with nothing if nothing has come.
+        """Add input, and parse messages until the clock reaches `until_s`. A complete first message is always parsed.
+
+        Returns:
+            True if parsing stopped early. In that case call `feed` again, with empty data if nothing has arrived.
 
         Raises:
-            WireError: the stream is not the protocol.
+            WireError: The input is not the NATS protocol.
         """
         if self._chunks:
             self._chunks.append(data)
@@ -154,7 +156,7 @@ class Reader:
         return left
 
     def _read(self, data: bytes, until_s: float) -> tuple[int, bool]:
-        """Reads whole messages and lines. Returns how far it came, and whether that is for want of time."""
+        """Parse complete messages and lines. Return the position reached, and whether the time ran out."""
         size = len(data)
         find = data.find
         lines = self._lines
@@ -180,7 +182,7 @@ class Reader:
                 start = end + 2
                 stop = start + total
                 if stop + 2 > size:
-                    self._need = stop + 2 - position  # until then `feed` only collects, and joins the parts once
+                    self._need = stop + 2 - position  # until then, `feed` only collects chunks
                     break
                 position = stop + 2
                 messages += 1
@@ -204,8 +206,8 @@ class Reader:
         return position, False
 
     def _line(self, line: bytes) -> _Arguments | None:
-        """The contents of a MSG or HMSG line; other lines are handled here."""
-        # First nearly all that are not cached: requests and stored messages, which have reply subjects of their own.
+        """Return the arguments of a MSG or HMSG line. Handle any other line, and return None."""
+        # Fast path for most uncached lines: requests and stored messages, which have unique reply subjects.
         words = line.split(b" ") if _TAB not in line else ()
         if len(words) == 6 and words[0] == b"HMSG":
             _, name, number, reply, head, total = words
@@ -219,7 +221,7 @@ class Reader:
             subject = self._subjects.get(name)
             if subject is not None and number.isdigit() and total.isdigit():
                 return int(number), subject, reply.decode("utf-8", "replace"), 0, int(total)
-        # A subject may hold vertical tabs and form feeds, at which `split()` would cut it, too.
+        # A subject may contain vertical tabs and form feeds, which `split()` would treat as separators.
         words = (
             line.split() if _VERTICAL_TAB not in line and _FORM_FEED not in line else _BLANKS.split(line.strip(b" \t"))
         )
@@ -241,7 +243,7 @@ class Reader:
         return None
 
     def _message(self, line: bytes, words: list[bytes], more: int) -> _Arguments:
-        """The arguments of a message; `more` is the number of sizes beside that of the whole."""
+        """Parse the arguments of a message line. `more` is 1 if the line includes a header size, and 0 otherwise."""
         count = len(words) - more
         numbers = words[2] + words[-1] + words[-1 - more] if 4 <= count <= 5 else b""
         if not numbers.isdigit():
@@ -266,12 +268,12 @@ class Reader:
 
 
 def parse_headers(block: bytes) -> Headers:
-    """The headers of a message. A status line becomes ``Status`` and, if it says more, ``Description``.
+    """Parse a header block. A status line becomes ``Status`` and, if it has a text, ``Description``.
 
-    Of a name that comes twice the last value counts. A block that is not one gives no headers, as a message must not
-    be lost for a foreign client's mistake in them.
+    If a name is repeated, the last value wins. A malformed block gives no headers, so that another client's mistake
+    does not lose the message.
     """
-    if (only := _ONLY_ID(block)) is not None:  # as most stored messages
+    if (only := _ONLY_ID(block)) is not None:  # the common case for stored messages
         return {"Nats-Msg-Id": only[1].decode()}
     if block == _BARE_NO_RESPONDERS:
         return NO_RESPONDERS
@@ -294,40 +296,40 @@ def parse_headers(block: bytes) -> Headers:
 
 
 def encode_headers(headers: Headers) -> bytes:
-    """The block that stands for `headers` on the wire, its closing blank line included.
+    """Encode a header block, including its final blank line.
 
     Raises:
-        ConfigurationError: a name that is not a token, or a value that holds a line break.
+        ConfigurationError: A name is not a valid token, or a value contains a line break.
     """
     lines = ["NATS/1.0"]
     for name, value in headers.items():
         if not _HEADER_NAME.fullmatch(name):
             raise ConfigurationError(f"header name {name!r} is not allowed: use letters, digits and '-'")
         if "\r" in value or "\n" in value:
-            raise ConfigurationError(f"header {name!r} holds a line break: encode its value")
+            raise ConfigurationError(f"header {name!r} contains a line break. Encode its value.")
         lines.append(f"{name}: {value}")
     lines.append("\r\n")
     return "\r\n".join(lines).encode()
 
 
 def checked_subject(subject: str) -> bytes:
-    """The bytes of a subject to send to. Raises `SubjectError`."""
+    """Validate and encode a subject to publish to. Raises `SubjectError`."""
     if not _SUBJECT.fullmatch(subject):
         check_sent(subject)
     try:
         octets = subject.encode()
     except UnicodeEncodeError:
-        raise SubjectError(f"subject {subject!r} is not text: use characters that UTF-8 has") from None
+        raise SubjectError(f"subject {subject!r} cannot be encoded in UTF-8. Remove the invalid characters.") from None
     if len(octets) > LONGEST_SUBJECT:
         raise SubjectError(f"subject {subject[:64]!r}... is too long: {LONGEST_SUBJECT} bytes at most")
     return octets
 
 
 def sub_line(subject: str, queue: str, number: int) -> bytes:
-    """The line that begins interest in a subject."""
+    """Return the SUB line for a subscription."""
     return f"SUB {subject} {queue} {number}\r\n".encode() if queue else f"SUB {subject} {number}\r\n".encode()
 
 
 def unsub_line(number: int) -> bytes:
-    """The line that ends interest."""
+    """Return the UNSUB line for a subscription."""
     return b"UNSUB %d\r\n" % number

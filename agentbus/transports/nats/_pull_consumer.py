@@ -1,11 +1,14 @@
-"""Consumes a stream by a durable pull consumer that stays consumed: across reconnects, leaders and deletion.
+"""Consumes a stream with a durable pull consumer, across reconnects, leader changes and deletion of the consumer.
 
-Invariants: unsettled and requested deliveries together never exceed `max_in_flight`. (A delivery older than
-``ack_wait_s`` is not counted, because the server delivers it again.) While deliveries are requested, the server sends
-heartbeats. If one is missing, they are requested again through a new subject, so that earlier ones can't arrive beside
-them. Deliveries after `stop` are returned to the server at once.
+Invariants:
 
-Reference: NATS ADR-9 (heartbeats), ADR-13 (pull consumers), ADR-15 (acknowledgement subjects).
+* Unsettled and requested deliveries together never exceed `max_in_flight`. A delivery that is older than ``ack_wait_s``
+  does not count, because the server redelivers it.
+* The server sends heartbeats while a pull request is open. If they stop, the request is repeated with a new subject, so
+  that deliveries for the old request cannot arrive in addition.
+* Deliveries that arrive after `stop` are returned to the server at once.
+
+Reference: NATS ADR-9 (heartbeats), ADR-13 (pull consumers) and ADR-15 (acknowledgement subjects).
 """
 
 from __future__ import annotations
@@ -15,8 +18,10 @@ import json
 import random
 import re
 from collections.abc import Callable, Sequence
+from itertools import count
 from typing import Any
 
+from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import ConsumerSpec, Headers, Job, Subscription
 from ._api_requests import ACK, Wire
@@ -24,28 +29,28 @@ from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream, na
 
 HEARTBEAT_S = 2.0
 TICK_S = 1.0
-"""Seconds between two checks for missing or old deliveries."""
+"""Seconds between two checks for missing heartbeats and expired deliveries."""
 EXPIRES_S = 20.0
-"""Seconds after which a request for jobs ends and is repeated."""
+"""Seconds after which a pull request expires and is repeated."""
 REPAIR_S = 5.0
-"""Seconds that one attempt to make the consumer again may take."""
-LONGEST_PAUSE_S = 2.0
+"""The timeout of one attempt to recreate the consumer, in seconds."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 2.0
 IN_FLIGHT_BYTES = 64 << 20
-"""Bytes of jobs that may be under way or held."""
+"""The maximum total size of requested and unsettled jobs, in bytes."""
 UNKNOWN_BYTES = 1 << 20
-"""The assumed size of a job before the first has come."""
+"""The assumed size of a job before the first job has arrived."""
 UNSENT = 65536
-"""Settlements that are kept while there is no link."""
+"""The maximum number of settlements that are buffered while the transport is disconnected."""
 
 MAX_WAITING = 16_384
-"""Requests for jobs of one consumer that may wait at the server: one for each member of a fleet."""
+"""The maximum number of open pull requests for one consumer. Each member of a fleet has one."""
 
 _BATCH_LIMIT = re.compile(r"MaxRequestBatch of (\d+)")
 _NAK, _TERM, _PROGRESS = b"-NAK", b"+TERM", b"+WPI"
 
 
 class NatsJob:
-    """One delivery. See `agentbus.transport.Job`; `stored_at`: see `identity_of`."""
+    """One delivery of a stored message. Implements `agentbus.transport.Job`, with `stored_at` for `identity_of`."""
 
     __slots__ = ("_owner", "_reply", "_settled", "attempt", "body", "headers", "sequence", "stored_at", "subject")
 
@@ -80,11 +85,10 @@ class NatsJob:
 
 
 def acknowledgement(reply: str) -> tuple[int, int, int]:
-    """Reads an acknowledgement subject: the number in the stream, the number of the delivery, and the time at which the
-    message was stored, in nanoseconds.
+    """Parse the stream sequence, the delivery count and the storage time in ns from an acknowledgement subject.
 
-    ``$JS.ACK.stream.consumer.attempt.sequence.delivery.time.pending`` has 9 tokens; with a domain and an account's hash
-    after ``ACK``, and perhaps a random token at the end, it has 11 or more.
+    The short form, ``$JS.ACK.stream.consumer.attempt.sequence.delivery.time.pending``, has 9 tokens. The long form has
+    11 or more, because it adds a domain and an account hash after ``ACK``, and may end with a random token.
     """
     tokens = reply.split(".")
     at = 4 if len(tokens) < 11 else 6
@@ -92,7 +96,7 @@ def acknowledgement(reply: str) -> tuple[int, int, int]:
 
 
 class NatsConsumption:
-    """A running consumer. See `agentbus.transport.Consumption`."""
+    """Pulls jobs from a durable consumer with flow control. Implements `agentbus.transport.Consumption`."""
 
     __slots__ = (
         "_ack_wait_s",
@@ -143,13 +147,13 @@ class NatsConsumption:
         self._begun = False
         self._stopped = False
         self._turn_open = False
-        self._acknowledged: list[str] = []  # after the first of this turn
+        self._acknowledged: list[str] = []  # acknowledgements after the first in this loop iteration
         self._unsettled: dict[NatsJob, float] = {}
         self._unsent: dict[str, bytes] = {}
         self._asked = 0
         self._size = UNKNOWN_BYTES
         self._ack_wait_s = spec.ack_wait_s
-        self._large = IN_FLIGHT_BYTES // max(1, spec.max_in_flight)  # a size of which there is no room for so many
+        self._large = IN_FLIGHT_BYTES // max(1, spec.max_in_flight)  # above this size, the byte limit applies first
         self._largest = spec.max_in_flight
         self._heard_at = 0.0
         self._generation = 0
@@ -161,40 +165,40 @@ class NatsConsumption:
         self._timer = self._loop.call_at(self._due, self._tick)
 
     async def ensure(self, deadline: float) -> None:
-        """Makes the consumer, or checks the one that is there. Raises `StorageFailed`, `NotConnected`."""
+        """Create the consumer, or check and update an existing one. Raises `StorageFailed` or `NotConnected`."""
         spec = self.spec
         call = f"{spec.stream}.{spec.name}"
-        what = f"consumer {spec.name!r} of stream {spec.stream!r} could not be made"
+        what = f"consumer {spec.name!r} of stream {spec.stream!r} could not be created"
         wanted = _configuration(spec)
         made = {**wanted, "max_waiting": MAX_WAITING}
         request: dict[str, Any] = {"stream_name": spec.stream, "config": made, "action": "create"}
 
-        # Step 1: create it, and its stream if that was deleted.
+        # Step 1: create the consumer, and its stream if that was deleted.
         try:
             await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
             return
         except ApiError as error:
             if error.number == STREAM_MISSING:
                 if not await self._stream.make_again(spec.stream, deadline):
-                    raise StorageFailed(f"{what}: no such stream; make it with ensure_stream first") from None
+                    raise StorageFailed(f"{what}: no such stream; create it with ensure_stream first") from None
                 await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
                 return
             if error.number not in CONSUMER_EXISTS:
                 raise
 
-        # Step 2: it exists with other settings. Other filters mean another purpose. Its position would then say nothing
-        # about the events that this worker has handled.
+        # Step 2: the consumer exists with other settings. Different filters are an error, because its position would
+        # then say nothing about the events that this worker has handled.
         found = (await self._stream.api(f"CONSUMER.INFO.{call}", {}, what, deadline))["config"]
         filters = found.get("filter_subjects") or [found[key] for key in ("filter_subject",) if found.get(key)]
         if set(filters) != set(spec.filters):
             raise StorageFailed(
-                f"consumer {spec.name!r} of stream {spec.stream!r} hears {sorted(filters)}, "
+                f"consumer {spec.name!r} of stream {spec.stream!r} has the filters {sorted(filters)}, "
                 f"not {sorted(spec.filters)}: use another name, or delete it if its position may be lost"
             )
 
         # Step 3: change the other settings.
         if found.get("filter_subject"):
-            del wanted["filter_subjects"]  # in the existing form: a server takes one of the two
+            del wanted["filter_subjects"]  # the server accepts only one of the two forms
         request = {"stream_name": spec.stream, "config": {**found, **wanted}, "action": "update"}
         if request["config"] != found:
             await self._stream.api(f"CONSUMER.CREATE.{call}", request, what, deadline)
@@ -202,19 +206,19 @@ class NatsConsumption:
     # pulling
 
     def begin(self) -> None:
-        """Begins to ask for jobs."""
+        """Start pulling jobs."""
         self._begun = True
         self.resume()
 
     def resume(self) -> None:
-        """Begins again with a new subject and new requests. Does nothing before `begin`."""
+        """Restart pulling with a new subject. This does nothing before `begin`."""
         if self._stopped or not self._begun:
             return
-        # First what could not be sent without a link, since the server may deliver those jobs again at any time.
+        # Send buffered settlements first, because the server may redeliver those jobs at any time.
         unsent, self._unsent = self._unsent, {}
         for reply, word in unsent.items():
             self._wire.settle(reply, word)
-        # Then a new subject: answers to the earlier requests must not count for the new ones.
+        # Use a new subject, so that replies to earlier pull requests do not count for the new requests.
         self._retire()
         self._generation += 1
         self._interest = self._wire.subscribe(f"{self._inbox}.{self._generation}.*", self._receive)
@@ -225,7 +229,7 @@ class NatsConsumption:
     def _pull(self) -> None:
         most = max(1, min(self.spec.max_in_flight, IN_FLIGHT_BYTES // self._size))
         credit = most - len(self._unsettled) - self._asked
-        # Not a request for each job: only for half of all places at once, or when nothing is requested.
+        # Batch the pulls: wait until half of the capacity is free, unless no request is open.
         if credit <= 0 or (self._asked and credit * 2 < most):
             return
         credit = min(credit, self._largest)
@@ -241,7 +245,7 @@ class NatsConsumption:
         try:
             self._wire.send(subject, json.dumps(request).encode(), f"{self._inbox}.{self._generation}.{self._pulls}")
         except AgentBusError:
-            return  # no link: `resume` comes with the next one
+            return  # disconnected; `resume` is called after the reconnect
         if not self._asked:
             self._heard_at = self._loop.time()
         self._asked += credit
@@ -254,13 +258,13 @@ class NatsConsumption:
         if self._asked:
             self._asked -= 1
         size, lately = len(body), self._size * 7 // 8
-        self._size = size if size > lately else lately or 1  # of a large one lately, so that a few do not fill memory
+        self._size = size if size > lately else lately or 1  # a decaying maximum, so large jobs cannot fill memory
         job = NatsJob(self, subject, body, headers, reply)
         self._unsettled[job] = now + self._ack_wait_s
         try:
             self._receiver(job)
         finally:
-            # An arrival makes no place by itself: only if nothing is requested, or large jobs have become rare.
+            # An arrival frees no capacity. Pull only if no request is open, or if the size estimate limits the pulls.
             if not self._asked or self._size > self._large:
                 self._pull()
 
@@ -268,7 +272,7 @@ class NatsConsumption:
         status, text = headers["Status"], headers.get("Description", "")
         if status == "100":  # a heartbeat
             return
-        if status in ("404", "408"):  # a request has ended; the header counts the jobs that did not come
+        if status in ("404", "408"):  # a pull request has ended; the header counts the undelivered jobs
             rest = headers.get("Nats-Pending-Messages", "")
             self._asked = max(0, self._asked - int(rest)) if rest.isdigit() else 0
             self._pull()
@@ -277,7 +281,7 @@ class NatsConsumption:
             self._asked = 0
             self._pull()
         elif "MaxWaiting" in text:
-            self._asked = 0  # so many others wait that none of them has too much to do: asks again at the next tick
+            self._asked = 0  # many other workers are idle, so pull again at the next tick
         else:
             self._repair(f"{status} {text or 'it has no leader now, or is gone'}")
 
@@ -286,16 +290,15 @@ class NatsConsumption:
         late = now - self._due
         self._due = now + TICK_S
         self._timer = self._loop.call_at(self._due, self._tick)
-        # The server delivers these again, perhaps to others, so they take no place here any more. The oldest come
-        # first.
+        # Expired jobs no longer use capacity, because the server redelivers them. The dict is ordered by age.
         while self._unsettled:
             job, until = next(iter(self._unsettled.items()))
             if until > now:
                 break
             del self._unsettled[job]
-        # After a late tick, heartbeats may still wait to be read.
+        # After a late tick, heartbeats may be waiting unread.
         if self._asked and late < TICK_S / 2 and now - self._heard_at > 2 * HEARTBEAT_S and self._wire.connected:
-            self._wire.note("heartbeats_missed", f"consumer {self.spec.name!r}: two heartbeats missed; asking anew")
+            self._wire.note("heartbeats_missed", f"consumer {self.spec.name!r}: two heartbeats missed; pulling again")
             self.resume()
         else:
             self._pull()
@@ -303,7 +306,7 @@ class NatsConsumption:
     # repairing
 
     def _repair(self, why: str) -> None:
-        """Makes the consumer if it is missing, in a task of its own, then begins again."""
+        """Start a task that recreates the consumer if it is missing, and then resumes pulling."""
         if self._stopped or self._repairing is not None:
             return
         self._asked = 0
@@ -312,10 +315,8 @@ class NatsConsumption:
         self._repairing = self._loop.create_task(self._repaired(why), name=name)
 
     async def _repaired(self, why: str) -> None:
-        pause = 0.1
-        while True:
-            await asyncio.sleep(self._rng.uniform(0.0, pause))
-            pause = min(2 * pause, LONGEST_PAUSE_S)
+        for attempt in count():
+            await asyncio.sleep(backoff_s(attempt, FIRST_PAUSE_S, LONGEST_PAUSE_S, random=self._rng.random))
             try:
                 await self.ensure(self._loop.time() + REPAIR_S)
                 break
@@ -329,7 +330,7 @@ class NatsConsumption:
     # settling
 
     def acknowledge(self, job: NatsJob, reply: str) -> None:
-        """Like `settle`, by an acknowledgement. All but the first of a turn of the loop share a write."""
+        """Acknowledge a job. All acknowledgements of a loop iteration except the first share one write."""
         if not self._turn_open:
             self.settle(job, reply, ACK)
             return
@@ -337,7 +338,7 @@ class NatsConsumption:
         self._acknowledged.append(reply)
 
     def settle(self, job: NatsJob, reply: str, word: bytes) -> None:
-        """Settles a delivery at the server; without a link at the next one."""
+        """Send a job's settlement, or buffer it until the transport reconnects."""
         self._unsettled.pop(job, None)
         if not self._wire.settle(reply, word):
             self._keep((reply,), word)
@@ -346,11 +347,11 @@ class NatsConsumption:
             self._loop.call_soon(self._end_turn)
 
     def _keep(self, replies: Sequence[str], word: bytes) -> None:
-        """Keeps settlements for the next link."""
+        """Buffer settlements for the next connection."""
         self._unsent.update(dict.fromkeys(replies[: max(0, UNSENT - len(self._unsent))], word))
 
     def _end_turn(self) -> None:
-        """One request for all that was settled within a turn of the loop."""
+        """Send this loop iteration's acknowledgements, and one pull request for all the freed capacity."""
         self._turn_open = False
         replies, self._acknowledged = self._acknowledged, []
         if replies and not self._wire.acknowledge(replies):
@@ -358,12 +359,12 @@ class NatsConsumption:
         self._pull()
 
     def prolong(self, job: NatsJob, reply: str) -> None:
-        """Starts the job's ``ack_wait_s`` again."""
+        """Restart the job's ``ack_wait_s`` timer."""
         self._wire.settle(reply, _PROGRESS)
         self._unsettled.pop(job, None)
         self._unsettled[job] = self._loop.time() + self.spec.ack_wait_s
 
-    # the end
+    # stopping
 
     def stop(self) -> None:
         """See `Consumption.stop`."""
@@ -377,7 +378,7 @@ class NatsConsumption:
         self._ended(self)
 
     async def finish(self) -> None:
-        """Stops, and waits for the task of a repair to end."""
+        """Stop, and wait for any task that is recreating the consumer."""
         self.stop()
         if self._repairing is not None:
             await asyncio.wait((self._repairing,), timeout=1.0)
@@ -388,8 +389,7 @@ class NatsConsumption:
             self._interest = None
 
     def _refuse(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        """Returns deliveries that were under way when the consumer stopped, so that another member gets them at
-        once."""
+        """Return a delivery that was in flight when the consumer stopped, so that another worker gets it at once."""
         if not subject.startswith(self._inbox):
             self._wire.settle(reply, _NAK)
 

@@ -1,10 +1,11 @@
-"""Keeps one link up: connects, notices the loss, connects again, for ever, and restores every subscription.
+"""Keeps a transport connected: connects, detects a loss, reconnects indefinitely, and restores all subscriptions.
 
-Invariants: there is at most one link, and `link` is set only once every subscription is in place on it; reconnect
-attempts are spread by full jitter and never further apart than 1.5 s and an attempt; the endpoint is asked for anew
-before each; after `close` its task has ended.
+Invariants:
 
-Reference: M. Brooker, "Exponential Backoff And Jitter" (AWS, 2015), for full jitter.
+* There is at most one current connection, and `link` is set only after all subscriptions are restored on it.
+* Reconnect attempts use exponential backoff with full jitter, and the delay between attempts is at most 1.5 s.
+* The endpoint is resolved again before each attempt.
+* No task remains after `close`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
+from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, ConfigurationError, NotConnected, Unauthorized
 from .._interface import LinkState, LinkWatcher
 from ._connection import Link
@@ -28,29 +30,29 @@ from ._statistics import FaultLog
 from ._subscriptions import Interests, NatsSubscription
 
 FIRST_PAUSE_S = 0.25
-"""Seconds: the first reconnect attempt comes at a random moment within it; the span doubles with each attempt."""
+"""The maximum delay before the first reconnect attempt, in seconds. It doubles with each attempt."""
 LONGEST_PAUSE_S = 1.5
-"""Seconds: below 2, so that with an attempt's own time a link is back within 2 s of its cause's end."""
+"""The maximum delay in seconds. It is below 2, so that the transport reconnects within 2 s after an outage ends."""
 ATTEMPT_S = 2.0
-"""Seconds that a reconnect attempt may take at first; half a second more each time, up to `LONGEST_ATTEMPT_S`."""
+"""The timeout of the first attempt in seconds. It grows by 0.5 s per attempt, up to `LONGEST_ATTEMPT_S`."""
 LONGEST_ATTEMPT_S = 5.0
 
 
 class Supervisor:
-    """The chain of links of one transport.
+    """Owns the successive connections of one transport.
 
     Attributes:
-        link: the link for sending, or None.
-        leaving: the link before it, after a handover, for answers to its requests; None when it is closed.
-        handover: the latest one, while answers go by the `leaving` link.
-        state: the present state.
-        max_payload: the largest message of the latest server, in bytes.
-        messages: the messages received by closed links.
-        octets: the bytes received by closed links, in bodies and headers.
-        written: the bytes written by closed links.
-        links: the number of links so far.
-        sent: returns how many messages were sent so far.
-        unconfirmed: of these, those that closed links may not have brought to the server, at most.
+        link: The current connection, or None.
+        leaving: The previous connection while it stays open for replies after a handover, or None.
+        handover: The latest handover, while replies still use the `leaving` connection.
+        state: The current state.
+        max_payload: The message size limit of the latest server, in bytes.
+        messages: The number of messages that closed connections received.
+        octets: The number of body and header bytes that closed connections received.
+        written: The number of bytes that closed connections wrote.
+        links: The number of connections so far.
+        sent: Returns the number of messages sent so far.
+        unconfirmed: An upper bound on the messages that closed connections did not deliver to the server.
     """
 
     def __init__(
@@ -70,7 +72,7 @@ class Supervisor:
         self.link: Link | None = None
         self.leaving: Link | None = None
         self.handover: Handover | None = None
-        self.overfull = ""  # the error of the server for too many subscriptions, until it was reported
+        self.overfull = ""  # the server's "maximum subscriptions" error, until it is reported
         self.state = LinkState.CONNECTING
         self.max_payload = 1 << 20
         self.messages = self.octets = self.written = self.links = self.unconfirmed = 0
@@ -88,7 +90,7 @@ class Supervisor:
         self._refusal: Unauthorized | None = None
         self._renewing = asyncio.Lock()
         self._lingering: asyncio.Task[None] | None = None
-        self._hurried = asyncio.Event()  # ends the lingering before its time
+        self._hurried = asyncio.Event()  # closes the previous connection early
         self._watcher: LinkWatcher | None = None
         self._context: ssl.SSLContext | None = None
         self._connected = asyncio.Event()
@@ -96,11 +98,11 @@ class Supervisor:
         self._task: asyncio.Task[None] | None = None
 
     async def connect(self, timeout_s: float, watcher: LinkWatcher | None) -> None:
-        """See `Transport.connect`. Tries until the time is over, unless trying again cannot help."""
+        """See `Transport.connect`. Retries until the timeout, unless the error is permanent."""
         if self._closed():
-            raise Closed("the transport has been closed: make a new one")
+            raise Closed("the transport has been closed. Create a new one.")
         if self._task is not None:
-            raise ConfigurationError("the transport is connected already: connect once")
+            raise ConfigurationError("the transport is already connected. Call connect only once.")
         self._watcher = watcher
         named = ", ".join(server.where for server in servers(self._given))
         why = f"{named} did not answer within {timeout_s:g} s: check the address, and that a nats-server runs there"
@@ -126,7 +128,7 @@ class Supervisor:
         self._adopt(link)
 
     async def close(self, timeout_s: float) -> None:
-        """Writes pending messages and closes the link, in `timeout_s` at most."""
+        """Write pending messages and close the connection within `timeout_s`."""
         self._connected.set()
         link, loop = self._interests.link, asyncio.get_running_loop()
         try:
@@ -144,22 +146,24 @@ class Supervisor:
             self._tell(LinkState.CLOSED, "closed")
 
     async def _end_task(self) -> None:
-        """Cancels the supervision, and again until it has ended: on Python 3.11 `asyncio.wait_for`, with which nats-py
-        connects, can swallow a cancellation."""
+        """Cancel the reconnect task repeatedly until it ends.
+
+        nats-py connects with `asyncio.wait_for`, which can swallow a cancellation on Python 3.11.
+        """
         for _ in range(40):
             if self._task is None or self._task.done():
                 return
             self._task.cancel()
             await asyncio.wait((self._task,), timeout=0.05)
-        self._faults.note("close", "resolve() swallows its cancellation: the reconnecting task goes on")
+        self._faults.note("close", "resolve() swallowed its cancellation, so the reconnect task is still running")
 
     def stop_sending(self) -> None:
-        """The first step of closing: nothing more is taken."""
+        """Reject further messages. This is the first step of closing."""
         self.state = LinkState.CLOSED
         self.link = None
 
     async def until_connected(self, deadline: float) -> None:
-        """Raises `NotConnected` at `deadline` (the loop's time), and `Closed`."""
+        """Wait for a connection. Raises `NotConnected` at the event loop time `deadline`, or `Closed`."""
         try:
             async with asyncio.timeout_at(deadline):
                 await self._connected.wait()
@@ -169,14 +173,14 @@ class Supervisor:
             raise self.no_link()
 
     def way(self, subject: str, link: Link) -> Link:
-        """The link for a message. After a handover, answers to requests of the old link use that one."""
+        """Choose the connection for a message. After a handover, a reply uses the connection of its request."""
         leaving, handover = self.leaving, self.handover
         if leaving is None or handover is None or not leaving.alive or ".in." not in subject:
             return link
         return leaving if handover.by_old(subject) else link
 
     def no_link(self) -> AgentBusError:
-        """The error for sending now."""
+        """Return the error for a send while there is no connection."""
         if self._closed():
             return Closed("the transport has been closed")
         if self._task is None:
@@ -186,7 +190,7 @@ class Supervisor:
         return NotConnected(f"no link to the broker now, and a new one is being tried ({self._faults.last})")
 
     async def _supervise(self) -> None:
-        """Replaces each lost link."""
+        """Reconnect whenever the connection is lost."""
         while not self._closed():
             await self._lost.wait()
             self._lost.clear()
@@ -208,16 +212,16 @@ class Supervisor:
                 attempt += 1
 
     def _pause(self, attempt: int) -> float:
-        """Full jitter: anything up to a bound that doubles with each attempt."""
-        return self._rng.uniform(0.0, min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2 ** min(attempt, 10)))
+        return backoff_s(attempt, FIRST_PAUSE_S, LONGEST_PAUSE_S, random=self._rng.random)
 
     async def renew(self, timeout_s: float) -> None:
-        """Opens a new link with the present result of `resolve`, before it leaves the old one, so that no message is
-        lost or comes twice. Without a link it does nothing, because the next attempt calls `resolve`, too.
+        """Switch to a new connection with the current result of `resolve`, without losing or duplicating messages.
+
+        This does nothing while the transport is disconnected, because the next reconnect calls `resolve` anyway.
 
         Raises:
-            NotConnected, Unauthorized: there is no second link. The present one stays.
-            Closed: the transport was closed meanwhile.
+            NotConnected, Unauthorized: The new connection could not be opened. The current connection stays.
+            Closed: The transport was closed in the meantime.
         """
         async with self._renewing:
             await self._end_lingering(timeout_s)
@@ -225,7 +229,7 @@ class Supervisor:
             if old is None:
                 return
             handover = Handover(self._interests.table, self.receiver_failed)
-            old.reader.listen(handover.old)  # before the new link receives, to recognise repeated messages
+            old.reader.listen(handover.old)  # start early, so that duplicates can be recognized
             try:
                 link = await self._open(timeout_s, handover, near=old.where)
                 if self.link is not old or not link.alive:
@@ -239,25 +243,28 @@ class Supervisor:
             self._lingering = asyncio.get_running_loop().create_task(self._linger(), name=f"nats-leaving:{self._name}")
 
     async def _change(self, old: Link, link: Link, handover: Handover) -> None:
-        """Switches to the new link. First the old one delivers its messages. When the server has sent all of them, the
-        new one delivers those that did not come on the old one."""
-        # Step 1: messages are sent by the new link from now on. They wait there, so that they can't overtake earlier
-        # ones on the old link.
+        """Switch to the new connection.
+
+        The old connection first delivers all of its messages. The new connection then delivers the messages that did
+        not arrive on the old connection.
+        """
+        # Step 1: send on the new connection from now on, but hold its messages so that they cannot overtake earlier
+        # messages on the old connection.
         link.hold_back()
         self._adopt(link, quietly=True)
         self._interests.link, self._interests.other = link, None
         self.leaving, self.handover = old, handover
         try:
             async with asyncio.timeout(ROUND_TRIP_S):
-                # Step 2: unsubscribe the old link. The answer to `ping` comes after all that the server had sent
-                # before, and after it has read all that was written.
+                # Step 2: unsubscribe the old connection. The PONG arrives after everything that the server had sent,
+                # and after the server has read everything that we wrote.
                 old.post(self._interests.ends())
                 await old.ping()
-                # Step 3: the same for the new link. After that, both have received everything.
+                # Step 3: ping on the new connection. Afterwards, both connections have received everything.
                 link.let_go()
                 await link.ping()
         except (NotConnected, TimeoutError) as error:
-            self._faults.note("handover", f"the old link to {old.where} did not end in order: {error}")
+            self._faults.note("handover", f"the old link to {old.where} did not close cleanly: {error}")
         finally:
             link.let_go()
             handover.release()
@@ -266,13 +273,13 @@ class Supervisor:
         with suppress(TimeoutError):
             async with asyncio.timeout(LINGER_S):
                 await self._hurried.wait()
-        self.handover = None  # further answers go by the new link
+        self.handover = None  # further replies use the new connection
         if self.leaving is not None:
             await last_answers(self.leaving, self._interests.link)
         self._leave()
 
     async def _end_lingering(self, timeout_s: float) -> None:
-        """Closes the old link now. Its last answers have `timeout_s` to reach the server."""
+        """Close the previous connection now. Its last replies have `timeout_s` to reach the server."""
         task = self._lingering
         try:
             if task is not None:
@@ -287,7 +294,7 @@ class Supervisor:
             await asyncio.wait((task,))
 
     def _leave(self) -> None:
-        """Closes the old link."""
+        """Close the previous connection."""
         old, self.leaving, self.handover = self.leaving, None, None
         if self.link is not None:
             self.link.reader.listen(self._interests.table)
@@ -296,8 +303,11 @@ class Supervisor:
             old.abandon()
 
     async def _open(self, timeout_s: float, handover: Handover | None = None, near: str = "") -> Link:
-        """A link with all subscriptions, to the first server that accepts. `near` is tried first, because only the same
-        server knows the messages that it has sent on both links."""
+        """Connect to the first server that accepts, and restore all subscriptions.
+
+        The server `near` is tried first, because only the same server can order the messages that it sends on both
+        connections of a handover.
+        """
         view: View = self._interests.table if handover is None else handover.new
         endpoint = await self._endpoint(timeout_s)
         found = list(servers(endpoint))
@@ -317,7 +327,7 @@ class Supervisor:
                 return link
             except (NotConnected, Unauthorized) as error:
                 refusals.append(error)
-        # A permanent error is reported, but only if there is no temporary one.
+        # Report a permanent error only if no server gave a temporary error.
         refusals.sort(key=lambda error: error.retryable, reverse=True)
         raise refusals[0]
 
@@ -331,8 +341,10 @@ class Supervisor:
             raise NotConnected(f"resolve() did not return an endpoint within {timeout_s:g} s") from None
 
     async def _restore(self, link: Link, timeout_s: float, handover: Handover | None) -> None:
-        """Subscribes to everything on a new link, and waits until the server has seen it. During a handover, changes
-        are still written to the present link first."""
+        """Subscribe to everything on a new connection, and wait until the server has processed the subscriptions.
+
+        During a handover, changes to subscriptions are still written to the current connection first.
+        """
         if handover is None:
             self._interests.link = link
         else:
@@ -349,15 +361,15 @@ class Supervisor:
                 self._interests.other = None
             link.abandon()
             if isinstance(error, TimeoutError):
-                raise NotConnected(f"{link.where} did not take the subscriptions within {timeout_s:g} s") from None
+                raise NotConnected(f"{link.where} did not confirm the subscriptions within {timeout_s:g} s") from None
             raise
 
     def _adopt(self, link: Link, *, quietly: bool = False) -> None:
-        """Makes this the present link. `quietly`: it replaces one that is up, so no operation has to begin again."""
+        """Make a connection the current one. With `quietly`, it replaces a live connection, so nothing restarts."""
         if self._closed():
             link.abandon()
             return
-        if not link.alive:  # it was lost before it was the present one, so `link_lost` has not told the supervision
+        if not link.alive:  # it was lost before it became current, so `link_lost` did not trigger a reconnect
             self._lost.set()
             return
         self.link = link
@@ -397,17 +409,17 @@ class Supervisor:
             self.link.sent = sent
 
     def _miss(self, link: Link) -> int:
-        """Counts the messages that the server of a closed link has not confirmed."""
+        """Count the messages that the server had not confirmed when a connection closed."""
         missed = self.sent() - link.confirmed
         self.unconfirmed += missed
         return missed
 
-    # Owner of the link
+    # ConnectionOwner
 
     def link_lost(self, link: Link, reason: str) -> None:
-        """`Owner.link_lost`."""
+        """See `ConnectionOwner.link_lost`."""
         if link is self.leaving:
-            return  # it ends by itself, or its time is over: retained when it has
+            return  # `_leave` adds its counters later
         self._retain(link)
         if self._interests.link is link:
             self._interests.link = None
@@ -426,7 +438,7 @@ class Supervisor:
         self._tell(LinkState.RECONNECTING, reason)
 
     def server_error(self, text: str) -> None:
-        """`Owner.server_error`."""
+        """See `ConnectionOwner.server_error`."""
         if "maximum subscriptions" in text.lower():
             self.overfull = text
         denied = text.lower().startswith("permissions violation")
@@ -435,6 +447,6 @@ class Supervisor:
             self._denials.said(text)
 
     def receiver_failed(self, interest: Interest, error: Exception) -> None:
-        """`Owner.receiver_failed`."""
+        """See `ConnectionOwner.receiver_failed`."""
         subject = interest.subject if isinstance(interest, NatsSubscription) else ""
         self._faults.note("receiver", f"a receiver of {subject!r} raised {type(error).__name__}: {error}", error=error)

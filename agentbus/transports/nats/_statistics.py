@@ -1,7 +1,7 @@
-"""The counters of a NATS transport: its messages, and its faults by kind, each kind logged at most once a second.
+"""The counters of a NATS transport, and its rate-limited fault log.
 
-Invariants: kinds are the few words of `nats.py` and its siblings, never text from outside, so the counts are bounded;
-a fault that is not logged is in the number that the next log line of its kind tells.
+Fault kinds are fixed words from this package and never come from outside, so the counters are bounded. Each kind is
+logged at most once per second, and the log line counts the faults since the previous line.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from ...errors import ConnectionFailed
 from ...observability._tracebacks import traced
 
 QUIET_S = 1.0
-"""Seconds between two log lines of one kind."""
+"""The minimum interval between two log lines of one kind, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NatsStatistics:
-    """Counts since the transport was made.
+    """The counters of a transport since it was created.
 
     Attributes:
-        sent: live messages, settlements and requests to JetStream.
-        received: messages.
-        bytes_sent: protocol lines included.
-        bytes_received: bodies and headers.
-        reconnects: links after the first.
-        dropped_settlements: made while there was no link; they are sent with the next one.
-        receiver_errors: exceptions from receivers.
-        errors: faults by kind.
-        last_error: text of the latest; empty for none.
-        rtt_s: seconds, of the latest ping to the server; 0.0 without a link.
+        sent: Live messages, settlements and JetStream requests that were sent.
+        received: Messages that were received.
+        bytes_sent: Bytes that were sent, including protocol lines.
+        bytes_received: Body and header bytes that were received.
+        reconnects: Connections after the first.
+        dropped_settlements: Settlements made while disconnected, which are sent after the reconnect.
+        receiver_errors: Exceptions that receivers raised.
+        errors: The number of faults of each kind.
+        last_error: The message of the latest fault, or an empty string.
+        rtt_s: The round-trip time of the latest ping in seconds, or 0.0 while disconnected.
     """
 
     sent: int
@@ -48,11 +48,11 @@ class NatsStatistics:
 
 
 class FaultLog:
-    """Faults of one transport.
+    """Counts and logs the faults of one transport.
 
     Attributes:
-        counts: how many, by kind.
-        last: the text of the latest one; empty for none.
+        counts: The number of faults of each kind.
+        last: The message of the latest fault, or an empty string.
     """
 
     __slots__ = ("_clock", "_log", "_logged", "_unsaid", "counts", "last")
@@ -66,7 +66,7 @@ class FaultLog:
         self._unsaid: dict[str, int] = {}
 
     def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
-        """Counts a fault; logs it unless its kind was logged within the last second."""
+        """Count a fault, and log it unless its kind was logged within the last second."""
         self.counts[kind] = self.counts.get(kind, 0) + 1
         self.last = text
         now = self._clock()
@@ -75,5 +75,5 @@ class FaultLog:
             return
         self._logged[kind] = now
         times = self._unsaid.pop(kind, 0) + 1
-        place = {} if isinstance(error, ConnectionFailed) else traced(error)  # that happened at the broker, not here
+        place = {} if isinstance(error, ConnectionFailed) else traced(error)  # broker errors need no traceback
         self._log.warning("nats_fault", kind=kind, text=text, times=times, **place)

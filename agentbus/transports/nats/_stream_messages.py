@@ -1,4 +1,4 @@
-"""Reads and drops the messages of a JetStream stream. Answers come from the stream's leader, never from a copy.
+"""Reads and deletes the messages of a JetStream stream. Reads go to the stream's leader, never to a replica.
 
 Reference: https://docs.nats.io/reference/reference-protocols/nats_api_reference (STREAM.MSG.GET, STREAM.PURGE).
 """
@@ -22,7 +22,7 @@ _NO_MESSAGE, _NO_SEQUENCE = 10037, 10043
 
 
 class Reading:
-    """The reading side of one transport's JetStream. See `Transport` for each."""
+    """Implements the methods of `Transport` that read, list, purge and delete stored messages."""
 
     __slots__ = ("_stream",)
 
@@ -95,6 +95,6 @@ def _message(told: Mapping[str, Any]) -> StoredMessage:
 
 
 def _seconds(text: str) -> float:
-    """Seconds since 1970 of a time as Go writes it, whose nanoseconds `datetime` does not take."""
+    """Convert a Go timestamp to Unix time. The fraction is parsed separately, because it has nanoseconds."""
     whole, _, rest = text.removesuffix("Z").partition(".")
     return datetime.fromisoformat(f"{whole}+00:00").timestamp() + (float(f"0.{rest}") if rest else 0.0)

@@ -1,12 +1,16 @@
-"""Stores in JetStream: one message or a batch, with or without an expectation, and once however often it is tried.
+"""Publishes single messages and atomic batches to JetStream, with compare-and-set and idempotent retries.
 
-Invariants: a message is stored under one id; a batch that is tried again is a new batch of the same ids; if the
-server refuses a message because an earlier attempt was stored, and its acknowledgement lost, it counts as stored. A
-server asks first whether it knows an id and then what is expected, except for a stream without copies: there the id is
-looked up with an expectation that is checked after it and never holds. (With copies that same expectation would cost
-the stream its leader: it is checked only once every copy has the message.)
+A message keeps its id across retries, and a retried batch is a new batch with the same message ids. If an
+acknowledgement is lost, the retry of a compare-and-set can conflict with its own first attempt. Such a message must
+count as stored, so a conflict is followed by a probe that asks whether the id is known.
 
-Reference: NATS ADR-50 (atomic batches), ADR-43 (time to live); tried with nats-server 2.15.1 alone and in threes.
+The probe is a publish with an expectation that never holds. A replicated stream checks the id before the expected
+sequence, so the probe expects an impossible sequence. An unreplicated stream checks the expected sequence first, so the
+probe expects an impossible last id, which is checked later. That form would make a replicated stream lose its leader,
+because it is checked only after every replica has the message.
+
+Reference: NATS ADR-50 (atomic batches) and ADR-43 (time to live). Tested with nats-server 2.15.1, alone and in a
+cluster of three.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ _STORED = re.compile(rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq"
 
 
 class Storing:
-    """The writing side of one transport's JetStream."""
+    """Implements `Transport.store` and `Transport.store_all` for JetStream."""
 
     __slots__ = ("_stream",)
 
@@ -44,8 +48,10 @@ class Storing:
     async def store_plain(
         self, subject: str, body: bytes, message_id: str, timeout_s: float, *, alone: bool = False
     ) -> Stored:
-        """See `Transport.store`, without its options. Reads the usual acknowledgement by itself, and leaves all else to
-        `store`. `alone`: the message has an acknowledgement of its own, which says whether its id was known."""
+        """Store a message without options. This fast path handles the usual acknowledgement, and `store` the rest.
+
+        With `alone`, the message is not batched, so its own acknowledgement says whether it was a duplicate.
+        """
         bursts, first = self._stream.bursts_to(subject) if timeout_s > TOGETHER_S else None, None
         now = (asyncio.get_running_loop() if bursts is None else bursts.loop).time()
         deadline = now + timeout_s
@@ -90,8 +96,11 @@ class Storing:
         deadline: float | None = None,
         first: Answer | None = None,
     ) -> Stored:
-        """See `Transport.store`; `marks` as `stamped` gives them. `deadline`, `first`: when `timeout_s` ends, and the
-        answer to the first attempt, if that was made."""
+        """Store a message with the headers `marks` from `stamped`.
+
+        If the caller has already made an attempt, `deadline` is the time at which `timeout_s` ends, and `first` is the
+        result of that attempt.
+        """
         what = f"a message to {subject!r} was not stored"
         if deadline is None:
             deadline = asyncio.get_running_loop().time() + timeout_s
@@ -107,7 +116,9 @@ class Storing:
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
         if "stream" not in reply:
-            raise StorageFailed(f"{what}: something other than a stream answered; let only streams listen there")
+            raise StorageFailed(
+                f"{what}: something other than a stream answered. Only streams should subscribe to this subject."
+            )
         return Stored(stream=reply["stream"], sequence=reply["seq"], duplicate=bool(reply.get("duplicate", False)))
 
     async def store_all(self, writes: Sequence[Write], message_id: str, timeout_s: float) -> tuple[Stored, ...]:
@@ -119,7 +130,7 @@ class Storing:
         deadline = asyncio.get_running_loop().time() + timeout_s
 
         def begin() -> Headers:
-            """Sends all but the last, which commits them; returns its headers."""
+            """Send all messages except the last, which commits the batch. Return the headers of the last message."""
             name = secrets.token_hex(8)
             numbered = {"Nats-Batch-Id": name}
             for number, (write, headers) in enumerate(batch[:-1], 1):
@@ -137,16 +148,20 @@ class Storing:
             if sequence:
                 return _adjacent(error.stream, sequence, len(batch), duplicate=True)
             if error.number == _KNOWN_ID:
-                raise StorageFailed(f"{what}: one of its ids was stored by itself; use a new message_id") from None
+                raise StorageFailed(
+                    f"{what}: one of its ids was already stored individually. Use a new message_id."
+                ) from None
             raise _conflict(what, error) from None
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
         if reply.get("count") != len(batch):
-            raise StorageFailed(f"{what} as one: the server knows no batches; nats-server 2.12 and later do")
+            raise StorageFailed(
+                f"{what} atomically, because the server does not support batches. Use nats-server 2.12 or later."
+            )
         return _adjacent(reply["stream"], reply["seq"], len(batch), duplicate=False)
 
     async def _known(self, subject: str, message_id: str, stream: str, what: str, deadline: float) -> int:
-        """The sequence under which an id was stored, 0 if it was not. Stores nothing."""
+        """Return the sequence number under which an id was stored, or 0 if it was not. This stores nothing."""
         alone = await self._stream.replicas(stream, deadline) == 1
         never = {"Nats-Expected-Last-Msg-Id": f"never-{_NEVER}"} if alone else {"Nats-Expected-Last-Sequence": _NEVER}
         try:
@@ -158,7 +173,7 @@ class Storing:
         return int(reply.get("seq", 0)) if reply.get("duplicate") else 0
 
     def _check_sizes(self, batch: Sequence[tuple[Write, Headers]]) -> None:
-        """So that no batch is begun that can't be sent whole."""
+        """Check all sizes first, so that a batch is not started if it cannot be sent completely."""
         room = self._stream.wire.max_payload - 128
         for write, headers in batch:
             size = len(write.body) + len(encode_headers(headers))
@@ -167,7 +182,7 @@ class Storing:
 
 
 def _conflict(what: str, error: ApiError) -> Conflict:
-    return Conflict(f"{what}, as another write came first ({error.reason}): read it again, and decide anew")
+    return Conflict(f"{what}, as another write came first ({error.reason}). Read the value again before you retry.")
 
 
 def _adjacent(stream: str, last: int, number: int, *, duplicate: bool) -> tuple[Stored, ...]:

@@ -1,7 +1,7 @@
-"""The subscriptions of a transport, which outlive its links: a number and a few attributes each, no task, no queue.
+"""The subscriptions of a transport, which outlive its connections. They need no task and no queue.
 
-Invariants: a number is used once in a transport's life, so a message for an ended subscription has no receiver; every
-change is written to the present link, and a new link gets all subscriptions by `lines`.
+A subscription id is never reused, so a late message for an ended subscription has no receiver. Every change is written
+to the current connection, and `lines` subscribes a new connection to everything.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ._protocol import LONGEST_SUBJECT, Interest, sub_line, unsub_line
 
 
 class NatsSubscription(Interest):
-    """Interest in a subject. See `agentbus.transport.Subscription`."""
+    """A subscription to a subject. Implements `agentbus.transport.Subscription`."""
 
     __slots__ = ("_table", "number", "queue", "subject")
 
@@ -36,9 +36,9 @@ class Interests:
     """All subscriptions of one transport.
 
     Attributes:
-        table: the subscriptions by number, for the reader of a link.
-        link: the link to which changes are written, or None.
-        other: a second link during a handover.
+        table: The subscriptions by id, which the protocol parser reads.
+        link: The connection to which changes are written, or None.
+        other: The second connection during a handover.
     """
 
     __slots__ = ("_last", "_retired", "link", "other", "table")
@@ -51,7 +51,7 @@ class Interests:
         self._retired: set[int] = set()
 
     def add(self, subject: str, receiver: Receiver, queue: str) -> NatsSubscription:
-        """Begins interest. Raises `SubjectError`."""
+        """Subscribe to a subject. Raises `SubjectError`."""
         check_subject(subject, pattern=True)
         if queue:
             check_subject(queue, what="queue group")
@@ -64,13 +64,13 @@ class Interests:
         return subscription
 
     def remove(self, number: int) -> None:
-        """Ends interest at once. A second call does nothing."""
+        """Unsubscribe at once. A second call does nothing."""
         if self.table.pop(number, None) is not None and number not in self._retired:
             self._post(unsub_line(number))
         self._retired.discard(number)
 
     def retire(self, number: int, refuse: Receiver) -> None:
-        """Unsubscribes. Messages that the server had sent by then go to `refuse`."""
+        """Unsubscribe, and pass messages that are still in flight to `refuse`."""
         subscription, link = self.table.get(number), self.link
         if subscription is None or link is None or not link.alive:
             self.remove(number)
@@ -83,7 +83,7 @@ class Interests:
         link.ping().add_done_callback(lambda _: self.remove(number))
 
     def lines(self) -> bytes:
-        """The protocol lines that subscribe a new link to everything."""
+        """Return the protocol lines that subscribe a new connection to everything."""
         return b"".join(
             sub_line(each.subject, each.queue, each.number)
             for each in self.table.values()
@@ -91,7 +91,7 @@ class Interests:
         )
 
     def ends(self) -> bytes:
-        """The protocol lines that unsubscribe an old link from everything."""
+        """Return the protocol lines that unsubscribe an old connection from everything."""
         return b"".join(map(unsub_line, self.table))
 
     def _post(self, line: bytes) -> None:
@@ -100,6 +100,6 @@ class Interests:
                 link.post(line)
 
     def close(self) -> None:
-        """Ends all interest, and tells the server, so that it gives no member's share to a group's former member."""
+        """Unsubscribe from everything, so that the server routes no more queue group messages to this transport."""
         for number in self.table.keys() - self._retired:
             self.remove(number)

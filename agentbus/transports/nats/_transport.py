@@ -1,12 +1,15 @@
-"""The transport over NATS: live messages by core NATS, durable ones by JetStream.
+"""The NATS transport, which uses core NATS for live messages and JetStream for durable messages.
 
-A link is one connection, and is replaced, never repaired. This module holds the state that outlives links. `reconnect`
-keeps a link up, `handshake` opens it with nats-py, `link` reads, writes and monitors it, `wire` has the protocol, and
-`interests` the subscriptions. Durable messages are handled by `jetstream` and its users `storing`, `bursts`, `reading`,
-`consumer` and `follower`.
+This module holds the state that outlives a connection, which the code calls a link. `_reconnect` keeps a connection up,
+`_handshake` opens it with nats-py, and `_connection` reads, writes and monitors it. `_protocol` parses and encodes, and
+`_subscriptions` tracks subscriptions. Durable messages go through `_jetstream` and its users `_stream_publisher`,
+`_batch_publisher`, `_stream_messages`, `_pull_consumer` and `_ordered_consumer`.
 
-Invariants: nothing is buffered without a link; all subscriptions are restored before `connected` is true; reconnecting
-never ends before `close`; after `close` no task, timer or socket is left.
+Invariants:
+
+* Nothing is buffered while the transport is disconnected.
+* All subscriptions are restored before `connected` is true.
+* The transport reconnects until `close`, after which no task, timer or socket remains.
 """
 
 from __future__ import annotations
@@ -55,29 +58,29 @@ __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
 
 _LAST_ACKNOWLEDGED = b" %d\r\n%b\r\n" % (len(ACK), ACK)
 _ACKNOWLEDGED = f"{_LAST_ACKNOWLEDGED.decode()}PUB "
-"""What stands between two subjects of acknowledgements."""
+"""The separator between two subjects in a series of acknowledgements."""
 _HEADS = 8192
-"""Subjects whose check is remembered; when there are more, all are forgotten."""
+"""The size of the cache of validated subjects. The cache is cleared when it is full."""
 
 
 class NatsTransport:
-    """`agentbus.transport.Transport` over NATS.
+    """The implementation of `agentbus.transport.Transport` for NATS.
 
     Args:
-        url: see `Endpoint`, also for the credentials and for TLS.
-        name: the name of this connection, which the server's monitoring shows; also a token of the inbox.
-        resolve: returns the endpoint before every attempt to connect, so that new credentials and addresses are used.
-            By default the given values.
-        inbox_prefix: the beginning of this connection's own subjects; a random token follows. The user needs the
-            permission to subscribe to ``{inbox_prefix}.>``. Default ``_INBOX.{name}``.
-        restricted: whether the broker allows only the operations of a role. Callers get `Unauthorized` for refused
-            ones.
-        makes_streams: whether this connection may make streams. If not, `ensure_stream` does nothing, and the server
-            itself deletes the consumers of followers.
-        rng: random numbers for jitter.
+        url: The broker's URL. `Endpoint` describes it, and also the arguments for credentials and TLS.
+        name: The name of the connection. It appears in the server's monitoring, and in the inbox subjects.
+        resolve: Returns the endpoint before each connection attempt, so that new credentials and addresses take effect.
+            By default, the other arguments are used.
+        inbox_prefix: The prefix of this connection's private subjects, to which a random token is added. The user needs
+            permission to subscribe to ``{inbox_prefix}.>``. The default is ``_INBOX.{name}``.
+        restricted: Whether the broker limits this connection to the permissions of a role. If so, callers get
+            `Unauthorized` for rejected operations.
+        makes_streams: Whether this connection may create streams. If not, `ensure_stream` does nothing, and the
+            consumers of `follow` are left for the server to expire.
+        rng: The source of randomness for jitter.
 
     Raises:
-        ConfigurationError: the URL, the name or the prefix is invalid.
+        ConfigurationError: The URL, the name or the prefix is invalid.
     """
 
     def __init__(
@@ -142,7 +145,7 @@ class NatsTransport:
         self._storing = Storing(self._stream)
         self._reading = Reading(self._stream)
 
-    # what it is
+    # properties
 
     @property
     def url(self) -> str:
@@ -151,7 +154,7 @@ class NatsTransport:
 
     @property
     def state(self) -> LinkState:
-        """Where the link stands."""
+        """The current connection state."""
         return self._links.state
 
     @property
@@ -161,7 +164,7 @@ class NatsTransport:
 
     @property
     def refusal(self) -> Unauthorized | None:
-        """Why there is no link, where the broker refuses this identity; None otherwise."""
+        """The error if the transport is disconnected because the broker rejects its identity, and None otherwise."""
         error = None if self.connected else self._links.no_link()
         return error if isinstance(error, Unauthorized) else None
 
@@ -173,7 +176,7 @@ class NatsTransport:
 
     @property
     def max_payload(self) -> int:
-        """See `Transport.max_payload`. Before the first link: NATS's default of 1 MiB."""
+        """See `Transport.max_payload`. Before the first connection, this is the NATS default of 1 MiB."""
         return self._links.max_payload
 
     @property
@@ -186,7 +189,7 @@ class NatsTransport:
         self._links.count_by(sent)
 
     def statistics(self) -> NatsStatistics:
-        """The counts so far."""
+        """Return the current counters."""
         links, link = self._links, self._links.link
         return NatsStatistics(
             sent=self._sent,
@@ -201,22 +204,23 @@ class NatsTransport:
             rtt_s=link.rtt_s if link else 0.0,
         )
 
-    # the link
+    # the connection
 
     async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
-        """See `Transport.connect`. Tries until the time is over, unless trying again cannot help."""
+        """See `Transport.connect`. Retries until the timeout, unless the error is permanent."""
         await self._links.connect(timeout_s, watcher)
 
     async def until_connected(self, deadline: float) -> None:
-        """Returns when there is a link. Raises `NotConnected` at `deadline` (the loop's time), and `Closed`."""
+        """Wait for a connection. Raises `NotConnected` at the event loop time `deadline`, or `Closed`."""
         await self._links.until_connected(deadline)
 
     async def renew(self, *, timeout_s: float = 5.0) -> None:
-        """Reconnects with the present credentials of `resolve`, before it leaves the old link. No message is lost or
-        comes twice, except answers that take more than 10 s longer.
+        """Switch to a new connection with the current credentials from `resolve`.
+
+        No message is lost or duplicated, except for replies that are sent more than 10 s after the switch.
 
         Raises:
-            NotConnected, Unauthorized: there is no second link. The present one stays as it is.
+            NotConnected, Unauthorized: The new connection could not be opened. The current connection stays.
         """
         await self._links.renew(timeout_s)
 
@@ -247,7 +251,7 @@ class NatsTransport:
     # live messages
 
     def send(self, subject: str, body: bytes, reply: str = "", headers: Headers | None = None) -> None:
-        """See `Transport.send`. Raises `SubjectError` and, for headers, `ConfigurationError` as well."""
+        """See `Transport.send`. This also raises `SubjectError`, and `ConfigurationError` for invalid headers."""
         link = self._links.link
         if link is None:
             raise self._links.no_link()
@@ -274,7 +278,7 @@ class NatsTransport:
         self._sent += 1
 
     def ask(self, questions: Sequence[Question]) -> None:
-        """See `Wire.ask`."""
+        """See `JetStreamTransport.ask`."""
         link = self._links.link
         if link is None:
             raise self._links.no_link()
@@ -307,7 +311,7 @@ class NatsTransport:
 
     async def flush(self, *, timeout_s: float = 5.0) -> None:
         """See `Transport.flush`."""
-        await asyncio.sleep(0)  # at the end of this turn, the acknowledgements of jobs are written
+        await asyncio.sleep(0)  # job acknowledgements are written at the end of this loop iteration
         link = self._links.link
         if link is None:
             raise self._links.no_link()
@@ -319,7 +323,7 @@ class NatsTransport:
         if self._links.overfull:
             said, self._links.overfull = self._links.overfull, ""
             remedy = "host fewer agents here, or raise max_subscriptions of its account"
-            raise Unauthorized(f"{link.where} takes no more subscriptions ({said}): {remedy}")
+            raise Unauthorized(f"{link.where} accepts no more subscriptions ({said}): {remedy}")
         if self._restricted:
             self._denials.check()
 
@@ -330,14 +334,14 @@ class NatsTransport:
         return self._interests.add(subject, receiver, queue)
 
     def retire(self, subscription: Subscription, refuse: Receiver) -> None:
-        """Unsubscribes; messages that were under way by then go to `refuse`."""
+        """Unsubscribe, and pass messages that are still in flight to `refuse`."""
         assert isinstance(subscription, NatsSubscription)
         self._interests.retire(subscription.number, refuse)
 
     # durable messages
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = 5.0) -> None:
-        """See `Transport.ensure_stream`. Nothing where others make the streams."""
+        """See `Transport.ensure_stream`. This does nothing unless `makes_streams` is set."""
         if not self.makes_streams:
             return
         await self._stream.ensure_stream(spec, timeout_s)
@@ -360,7 +364,7 @@ class NatsTransport:
         return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
 
     def together(self, subject: str) -> Together | None:
-        """See `Gathering.together`. A subclass with a `store` of its own gets each message there."""
+        """See `BatchingTransport.together`. Batching is off if a subclass overrides `store`, which must see all."""
         return self._stream.bursts_to(subject) if type(self).store is NatsTransport.store else None
 
     async def store_all(
@@ -452,7 +456,10 @@ class NatsTransport:
         return consumption
 
     def settle(self, subject: str, word: bytes) -> bool:
-        """Sends a job's settlement to the subject that came with it; false, and counted, when there is no link."""
+        """Send a job's settlement to its reply subject.
+
+        If the transport is disconnected, count that and return False.
+        """
         link = self._interests.link
         if link is None or not link.alive:
             self._dropped += 1
@@ -462,7 +469,7 @@ class NatsTransport:
         return True
 
     def acknowledge(self, subjects: Sequence[str]) -> bool:
-        """Like `settle` for each, by an acknowledgement."""
+        """Acknowledge several jobs with one write, as `settle` does for one job."""
         link = self._interests.link
         if link is None or not link.alive:
             self._dropped += len(subjects)
@@ -472,14 +479,14 @@ class NatsTransport:
         return True
 
     def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
-        """Counts and logs a fault."""
+        """Count and log a fault."""
         self._faults.note(kind, text, error=error)
 
     def _receiver_failed(self, interest: Interest, error: Exception) -> None:
         self._links.receiver_failed(interest, error)
 
     def _head(self, subject: str) -> bytes:
-        """``PUB subject`` and a blank, checked once and remembered."""
+        """Validate a subject, and cache the start of its ``PUB`` line."""
         head = b"PUB %b " % checked_subject(subject)
         if len(self._heads) >= _HEADS:
             self._heads.clear()

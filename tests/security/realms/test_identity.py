@@ -93,7 +93,7 @@ async def test_who_was_revoked_is_told_so_and_nothing_else(world: World, caplog:
 
 async def test_the_systems_authorities_do_not_vouch_for_a_realm(world: World) -> None:
     held = world.credentials("hall")
-    with pytest.raises(NotConnected, match=r"is not trusted.*the server of another realm"):
+    with pytest.raises(NotConnected, match=r"is not trusted.*belongs to another realm"):
         await Node(identity=Identity(replace(held, realm=replace(held.realm, ca="")))).start(timeout_s=2.0)
 
 
