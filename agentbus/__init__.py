@@ -27,10 +27,9 @@ if TYPE_CHECKING:
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
     from .bidding._award_rules import lowest_bid, second_price
-    from .declared._field_options import Time, field
-    from .declared._from_dict import from_dict
+    from .declared._dict_conversion import from_dict, to_dict
     from .declared._message import Message
-    from .declared._to_dict import to_dict
+    from .declared._type_mapping import Time, field
     from .errors import (
         AgentBusError,
         AllFailed,
@@ -121,10 +120,9 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.agents._streamed_replies": ("Answer", "Answers"),
             "agentbus.agents._supervision": ("Supervision",),
             "agentbus.bidding._award_rules": ("lowest_bid", "second_price"),
-            "agentbus.declared._field_options": ("Time", "field"),
-            "agentbus.declared._from_dict": ("from_dict",),
+            "agentbus.declared._type_mapping": ("Time", "field"),
+            "agentbus.declared._dict_conversion": ("from_dict", "to_dict"),
             "agentbus.declared._message": ("Message",),
-            "agentbus.declared._to_dict": ("to_dict",),
             "agentbus.errors": (
                 "AgentBusError",
                 "AllFailed",

@@ -21,8 +21,7 @@ from ..content._service import Content
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
-from ..observability._active_agents import Activity
-from ..observability._counters import NodeStatistics
+from ..observability._counters import Activity, NodeStatistics
 from ..peers import Electorate, PeerView
 from ..transports._interface import Transport
 from ._host_protocols import AgentView

@@ -13,8 +13,8 @@ from .._validation import check_duration
 from ..bidding._award_rules import AwardRule
 from ..bidding._buyer import Delegation
 from ..bidding._contract_net import Terms, invalid
+from ..bidding._contracts import Deal
 from ..bidding._job_records import WINDOW_S
-from ..bidding._job_results import Deal
 from ..errors import ConfigurationError, DeadlineExceeded, DefinitionError
 from ..messaging._serialization import full_name, is_message_type
 from ._call_validation import check_team, is_number, rule_of

@@ -20,8 +20,7 @@ if TYPE_CHECKING:
     from ..messaging._durable_streams import DurableStreams
     from ..messaging._port import Port
     from ..messaging._stream_monitor import StreamMonitor
-    from ..observability._active_agents import Activity
-    from ..observability._counters import NodeStatistics
+    from ..observability._counters import Activity, NodeStatistics
     from ..peers import Electorate, PeerView
     from ..runtime._behavior_worker import BehaviorWorker
     from ..runtime._failure_reports import FailureReporter

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, Self, Type
 
 from google.protobuf.message import Message
 
-from ..bidding._job_results import Deal
+from ..bidding._contracts import Deal
 from ..errors import AgentBusError, Closed, DefinitionError, SchemaMismatch
 from ..messaging._large_receive import read_large
 from ..messaging._port import Port

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, overload
 from google.protobuf.message import Message
 
 from ..bidding._award_rules import AwardRule
-from ..bidding._job_results import Deal
+from ..bidding._contracts import Deal
 from ..errors import ConfigurationError
 from ..messaging._serialization import full_name
 from ..messaging._stream_reader import IN_PARTS, IN_TIME, ChunkQueue, StreamingCall

@@ -56,10 +56,9 @@ from ._contract_net import (
     Withdrawn,
     invalid,
 )
+from ._contracts import Deal, Winner
 from ._decision_history import JobKey, job_id
-from ._job_records import WINDOW_S, JobRecords
-from ._job_results import Deal, Winner
-from ._known_bidders import LOOK_S, Audience
+from ._job_records import LOOK_S, WINDOW_S, Audience, JobRecords
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from ._decision_history import Decisions
@@ -9,8 +11,11 @@ from ._decision_history import Decisions
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
     from ._buyer import Delegation
-    from ._known_bidders import Audience
 
+LOOK_S = 0.5
+"""Seconds for which the bidders in the peer view are cached."""
+REMEMBER = 4096
+"""The maximum number of past bidders that are remembered for one job type."""
 WINDOW_S = 0.5
 """The default bid window in seconds. A buyer that knows no bidders waits for the whole window."""
 
@@ -53,3 +58,54 @@ class JobRecords:
         for delegation in tuple(self.at_work.get(sender, ())):
             if buyer in ("", delegation.buyer):
                 delegation.heard(sender)
+
+
+@dataclass(slots=True)
+class Audience:
+    """The bidders that a call for proposals of one job type waits for.
+
+    These are the bidders in the peer view and the bidders that have replied before. A bidder that is silent when
+    bidding closes is not waited for again until it replies or restarts.
+
+    Attributes:
+        looked_s: The time at which the peer view was last read.
+        seen: The value that the peer view returned.
+        lives: The epoch of each bidder in the peer view. The mapping is replaced on each update.
+        known: The agents that have replied before.
+    """
+
+    looked_s: float = float("-inf")
+    seen: object = None
+    lives: Mapping[str, int] = field(default_factory=dict[str, int])
+    known: dict[str, None] = field(default_factory=dict[str, None])
+    _silent: dict[str, int] = field(default_factory=dict[str, int])
+    _expected: frozenset[str] | None = None
+
+    def look(self, lives: Mapping[str, int], now: float) -> None:
+        """Update the bidders from the peer view, given as a mapping from name to epoch."""
+        self.looked_s = now
+        self.lives = dict(lives)
+        self._silent = {name: epoch for name, epoch in self._silent.items() if name in lives}
+        self._expected = None
+
+    def expected(self) -> frozenset[str]:
+        """Return the agents that should reply to the next call."""
+        if self._expected is None:
+            viewed = (name for name, epoch in self.lives.items() if self._silent.get(name) != epoch)
+            self._expected = frozenset((*self.known, *viewed))
+        return self._expected
+
+    def heard(self, name: str) -> None:
+        """Record that an agent has replied, for the first time or after being silent."""
+        self._expected = None
+        self._silent.pop(name, None)
+        if len(self.known) < REMEMBER:
+            self.known[name] = None
+
+    def missed(self, names: Collection[str]) -> None:
+        """Record that these agents did not reply."""
+        for name in names:
+            self._expected = None
+            self.known.pop(name, None)
+            if name in self.lives:
+                self._silent[name] = self.lives[name]

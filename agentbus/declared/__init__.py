@@ -12,13 +12,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ._field_options import Time, field
     from ._message import Message
+    from ._type_mapping import Time, field
 else:
     from .._lazy import lazy_exports
 
     __getattr__ = lazy_exports(
-        __name__, {"agentbus.declared._field_options": ("Time", "field"), "agentbus.declared._message": ("Message",)}
+        __name__, {"agentbus.declared._type_mapping": ("Time", "field"), "agentbus.declared._message": ("Message",)}
     )
 
 __all__ = ["Message", "Time", "field"]

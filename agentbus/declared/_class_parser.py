@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
+from hashlib import sha256
 from itertools import count
 from types import FrameType, FunctionType
 from typing import Any
@@ -12,10 +14,13 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 from google.protobuf.message import Message
 
 from ..errors import DefinitionError
-from ._field_numbers import RESERVED, number_of
-from ._field_options import MISSING, FieldOptions
-from ._type_mapping import MESSAGE, Kind, Reader, Shape, unknown_name
+from ._type_mapping import MESSAGE, MISSING, FieldOptions, Kind, Reader, Shape, unknown_name
 
+FIRST, LAST = 2_048, 262_143
+"""The range of derived numbers, in which every tag takes three bytes."""
+RESERVED = range(19_000, 20_000)
+"""Numbers that protobuf reserves."""
+PLACES = LAST - FIRST + 1 - len(RESERVED)
 FOLDER = "declared/"
 """The prefix of the file names of declared messages. It avoids conflicts with real ``.proto`` files."""
 MAX_NUMBER = 2**29 - 1
@@ -183,3 +188,15 @@ def _add(message: DescriptorProto, full_name: str, name: str, number: int, shape
 def _camel(name: str) -> str:
     """Convert ``by_room`` to ``ByRoom``, as protobuf does for the entry type of a map."""
     return "".join(part[:1].upper() + part[1:] for part in name.split("_"))
+
+
+@lru_cache(4096)
+def number_of(name: str) -> int:
+    """Derive the number of a field from its name.
+
+    The first eight bytes of the name's SHA-256 hash are read as a big-endian integer, modulo the count of available
+    numbers. Stored messages contain these numbers, so the rule is part of the wire format (docs/wire.md) and must never
+    change.
+    """
+    number = FIRST + int.from_bytes(sha256(name.encode()).digest()[:8], "big") % PLACES
+    return number if number < RESERVED.start else number + len(RESERVED)

@@ -15,7 +15,7 @@ from typing import Any, cast
 from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
-from ._times import timestamp
+from ._scalars import timestamp
 from ._type_mapping import TIMESTAMP, Shape
 
 _BASE: Any = DescriptorProto.__mro__[1]

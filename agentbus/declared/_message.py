@@ -24,14 +24,13 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from ..errors import DefinitionError
 from ._changed_types import check_when_parsing
 from ._class_parser import drafted
-from ._default_package import unreported
 from ._field_access import KEPT, accept_time_strings, access
-from ._field_options import field
-from ._type_mapping import MESSAGE
+from ._type_mapping import MESSAGE, field
 
+unreported: set[str] = set()
+"""The full names of types with a default package. The first use of a type over NATS warns, and removes its name."""
 NOTEBOOK = "notebook"
 """The default package of classes that are not declared in a file."""
-
 _declared: dict[str, tuple[bytes, type[ProtobufMessage]]] = {}
 """The serialized descriptor and the class of each declared message, by full name."""
 

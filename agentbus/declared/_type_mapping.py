@@ -1,14 +1,27 @@
-"""Maps Python annotations to protobuf field types."""
+"""Maps Python annotations to protobuf field types, and defines `field` and `Time` for use in declarations."""
 
 from __future__ import annotations
 
 import enum
 import types
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from types import CodeType, FrameType
-from typing import Annotated, Any, ClassVar, ForwardRef, NewType, TypeVar, Union, cast, get_args, get_origin
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    ClassVar,
+    ForwardRef,
+    NewType,
+    TypeVar,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+    overload,
+)
 
 from google.protobuf.descriptor import EnumDescriptor
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto, FieldDescriptorProto
@@ -17,8 +30,9 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import DefinitionError
-from ._field_options import Time
 
+T = TypeVar("T")
+MISSING: Any = object()
 KEYS: frozenset[type] = frozenset({str, int, bool})
 SUPPORTED = (
     "str, int, float, bool, bytes, Time, an IntEnum, a message, and list[...], dict[..., ...] and ... | None of them"
@@ -38,6 +52,66 @@ INSTEAD: Mapping[str, str] = {
     "Sequence": "write `list[...]`",
     "Mapping": "write `dict[..., ...]`",
 }
+MESSAGE = FieldDescriptorProto.TYPE_MESSAGE
+_ITSELF: Any = TypeVar("_ITSELF")
+"""A placeholder for the class that is being declared, so that its annotations can refer to it."""
+
+
+@dataclass(slots=True)
+class FieldOptions:
+    """The arguments of a call to `field`."""
+
+    default: Any
+    default_factory: Callable[[], Any] | None
+    number: int | None
+
+
+@overload
+def field(*, default: T, number: int | None = None) -> T: ...
+@overload
+def field(*, default_factory: Callable[[], T], number: int | None = None) -> T: ...
+@overload
+def field(*, number: int) -> Any: ...
+def field(
+    *, default: Any = MISSING, default_factory: Callable[[], Any] | None = None, number: int | None = None
+) -> Any:
+    """Set the options of a field of a `Message`.
+
+    Args:
+        default: The value of the unset field, which must be the zero value of its type. With a default, type checkers
+            do not require the field in the constructor.
+        default_factory: The equivalent of `default` for a list or a map, as in ``field(default_factory=list)``.
+        number: The protobuf field number, which is otherwise derived from the name. Set it to rename a field, or to
+            read messages of an existing ``.proto`` file.
+    """
+    return FieldOptions(default, default_factory, number)
+
+
+if TYPE_CHECKING:
+    from datetime import datetime
+    from typing import Self
+
+    from google.protobuf.timestamp_pb2 import Timestamp
+
+    class Time:
+        """A timestamp field, which accepts a `datetime` and returns a `Timestamp`."""
+
+        @overload
+        def __get__(self, instance: None, owner: type | None = None) -> Self: ...
+        @overload
+        def __get__(self, instance: object, owner: type | None = None) -> Timestamp: ...
+        def __get__(self, instance: object, owner: type | None = None) -> Any: ...
+        def __set__(self, instance: object, value: datetime | Timestamp | str) -> None: ...
+
+else:
+
+    class Time:
+        """The type of a timestamp field, as in ``at: Time``.
+
+        The field accepts a `datetime`, a ``google.protobuf.Timestamp``, or a string with a time zone such as
+        ``"2026-01-31 12:00:00Z"``. It reads as a `Timestamp`, whose ``ToDatetime(UTC)`` returns a `datetime`. A
+        `datetime` without a time zone is UTC, as in protobuf.
+        """
 
 
 @dataclass(slots=True)
@@ -64,7 +138,6 @@ SCALARS: Mapping[type, Kind] = {
     float: Kind(FieldDescriptorProto.TYPE_DOUBLE),
     bool: Kind(FieldDescriptorProto.TYPE_BOOL),
 }
-MESSAGE = FieldDescriptorProto.TYPE_MESSAGE
 TIMESTAMP = Kind(MESSAGE, f".{Timestamp.DESCRIPTOR.full_name}", Timestamp.DESCRIPTOR.file.name)
 
 
@@ -87,10 +160,6 @@ for _python, _kind in SCALARS.items():
     _known[_python.__name__] = Shape(_kind)
     _known[f"{_python.__name__} | None"] = Shape(_kind, optional=True)
     _known[f"list[{_python.__name__}]"] = Shape(_kind, repeated=True)
-
-
-_ITSELF: Any = TypeVar("_ITSELF")
-"""A placeholder for the class that is being declared, so that its annotations can refer to it."""
 
 
 class Reader:

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 from ..errors import ConfigurationError, PayloadTooLarge, StorageFailed, Unauthorized, said
 from ..transports._interface import Inspecting, Job, StoredMessage
-from ..transports._store_validation import MESSAGE_ID
+from ..transports._stream_specs import MESSAGE_ID
 from ._bus import Bus
 from ._durable_streams import (
     DEAD_ATTEMPTS,

@@ -27,7 +27,7 @@ from ..errors import (
     revive,
 )
 from ..transports._interface import Headers, Job, Opened
-from ..transports._store_validation import MESSAGE_ID
+from ..transports._stream_specs import MESSAGE_ID
 from ._frames import WHOLE
 from ._serialization import MAX_DEADLINE_MS, NO_CAUSE, Cause, Failure, Frame
 

@@ -19,7 +19,7 @@ from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescript
 from google.protobuf.message import Message
 
 from ..declared._descriptors import TIMESTAMP, is_repeated, map_fields
-from ..declared._times import rfc3339
+from ..declared._scalars import rfc3339
 from ..errors import SchemaMismatch
 
 SHORTEST = 4

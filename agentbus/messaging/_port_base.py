@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from google.protobuf.message import Message
 
-from ..declared._default_package import unreported
+from ..declared._message import unreported
 from ..errors import (
     AgentBusError,
     HopLimitExceeded,

@@ -2,14 +2,19 @@
 
 The choice is made for each event, so a logger may be created before the program configures logging. This module avoids
 importing structlog, which loads rich and takes as long to import as agentbus.
+
+The module also limits the rate of repeated log events, and prepares tracebacks for logging.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sys
+from collections import OrderedDict
 from collections.abc import Mapping
 from functools import partial
+from traceback import format_exception
 from typing import TYPE_CHECKING, Any, cast
 
 from ._terminal import printable_lines
@@ -17,6 +22,10 @@ from ._terminal import printable_lines
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
+EVERY_S = 1.0
+REMEMBER = 4096
+"""The maximum number of tracked keys. The least recently used key is evicted."""
+Key = tuple[str, str, str]
 _LEVELS = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
@@ -137,3 +146,52 @@ def _filled(event: str, args: tuple[Any, ...]) -> str:
 
 def _is_word(value: object) -> bool:
     return isinstance(value, str) and value.isprintable() and " " not in value and value != ""
+
+
+def traced(error: BaseException | None) -> dict[str, Any]:
+    """Return the log fields that carry an error's traceback.
+
+    The program's own processors get the exception object. structlog's console renderer gets a formatted string instead.
+    By default, that renderer prints local variables, which may contain secrets, and it blocks the event loop for 0.3 s,
+    or for seconds if a source file is long.
+    """
+    if error is None:
+        return {}
+    structlog = used_structlog()
+    if structlog is not None:
+        processors = structlog.get_config()["processors"]
+        if not any(isinstance(each, structlog.dev.ConsoleRenderer) for each in processors):
+            return {"exc_info": error}
+    return {"exception": printable_lines("".join(format_exception(error)).rstrip())}
+
+
+class Reports:
+    """Counts repeated events, and decides when to log them.
+
+    Args:
+        loop: The event loop, which provides the clock.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._last: OrderedDict[Key, tuple[float, int]] = OrderedDict()
+
+    def due(self, key: Key, count: int = 1, *, always: bool = False) -> int:
+        """Add `count` events, and return the number to log now.
+
+        The result is the total since the last report. It is 0 if that report was too recent, unless `always` is set.
+        """
+        now = self._loop.time()
+        last, held = self._last.pop(key, (float("-inf"), 0))
+        held += count
+        ready = always or now - last >= EVERY_S
+        self._last[key] = (now, 0) if ready else (last, held)
+        if len(self._last) > REMEMBER:
+            self._last.popitem(last=False)
+        return held if ready else 0
+
+    def once(self, key: Key) -> bool:
+        """Return True only for the first call with this key."""
+        first = key not in self._last
+        self._last[key] = (float("inf"), 0)
+        return first

@@ -19,8 +19,7 @@ from ..agents._middleware import Handler, stack
 from ..approvals import ApprovalDesk
 from ..content._service import Content
 from ..messaging._port import Port
-from ..observability._active_agents import Activity
-from ..observability._counters import NodeStatistics
+from ..observability._counters import Activity, NodeStatistics
 from ..peers import Electorate, PeerView
 from ._approval_worker import ApprovalWorker
 from ._behavior_worker import BehaviorWorker

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
 from ..messaging._serialization import AgentFailed, clip
-from ..observability._rate_limited_log import EVERY_S, REMEMBER, Key, Reports
-from ..observability._tracebacks import traced
+from ..observability._loggers import EVERY_S, REMEMBER, Key, Reports, traced
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

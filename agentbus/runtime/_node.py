@@ -41,8 +41,7 @@ from ..messaging._bus import MAX_HOPS
 from ..messaging._dead_letters import DeadLetters
 from ..messaging._port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
-from ..observability._active_agents import Activity
-from ..observability._counters import AgentStatistics, NodeStatistics
+from ..observability._counters import Activity, AgentStatistics, NodeStatistics
 from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport

@@ -24,10 +24,9 @@ from ..bidding._award_rules import lowest_bid
 from ..bidding._buyer import Delegation
 from ..bidding._codec import subcontracted
 from ..bidding._contract_net import Terms, invalid
-from ..bidding._contracts import Engagement
+from ..bidding._contracts import Deal, Engagement
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import WINDOW_S, JobRecords
-from ..bidding._job_results import Deal
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
 from ..messaging._inbound_message import Inbound
 from ._behavior_worker import answer

@@ -18,8 +18,7 @@ from typing import Protocol
 from .._backoff import backoff_s
 from ..agents._requests import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
-from ..observability._loggers import get_logger
-from ..observability._tracebacks import traced
+from ..observability._loggers import get_logger, traced
 from ._credentials import Credentials
 from ._enrolment_signatures import verified_enrolment
 from ._keys import KeyPair

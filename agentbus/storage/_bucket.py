@@ -17,8 +17,7 @@ from collections.abc import Callable, Sequence
 from .._subjects import check_name, check_subject
 from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
 from ..transports._interface import Restricted, StoredMessage, StreamLimits, StreamSpec, Transport, Write
-from ..transports._store_validation import MARKER
-from ..transports._stream_specs import FOREVER, ONE, default
+from ..transports._stream_specs import FOREVER, MARKER, ONE, default
 from ._model import Delete, Entry, Put
 from ._watch import Watch
 

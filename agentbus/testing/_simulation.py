@@ -8,25 +8,28 @@ reports the seed.
 from __future__ import annotations
 
 import asyncio
+import gc
+import random
 from collections import deque
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Generator, Mapping, MutableMapping, Sequence
+from contextlib import contextmanager
 from random import Random
-from typing import Any, TypeVar, Unpack
+from typing import Any, NoReturn, TypeVar, Unpack
+
+import structlog
 
 from ..agents._agent import Agent
 from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
-from ._await_locations import describe_tasks
 from ._errors import BackgroundFailed, SimulationFailed, TasksLeft
 from ._event_log import EventLog
-from ._global_state import LogEntry, isolated
 from ._simulated_nodes import Members, NodeOptions, Surroundings
-from ._virtual_time import VirtualTimeLoop
+from ._virtual_time import VirtualTimeLoop, describe_tasks
 
+LogEntry = MutableMapping[str, Any]
 T = TypeVar("T")
-
 LIMIT_S = 10_000.0
 """The default limit of a run in virtual seconds, which is a little less than three hours."""
 RECONNECT_S = (0.05, 0.5)
@@ -341,3 +344,53 @@ def _wind_up(loop: VirtualTimeLoop) -> None:
         pass  # a task ignores cancellation, which has already failed the run
     finally:
         loop.close()
+
+
+@contextmanager
+def isolated(seed: int, on_log: Callable[[LogEntry], None]) -> Generator[None]:
+    """Seed `random`, redirect structlog's output to `on_log`, and collect garbage at the end. All is undone on exit.
+
+    Automatic garbage collection is disabled inside the block. Its timing depends on what the process did earlier, and
+    finalizers have visible effects, such as the task that closes an abandoned async generator. Existing objects are
+    frozen during the block, and all objects are unfrozen afterwards.
+    """
+    state = random.getstate()
+    random.seed(seed)
+    collecting = gc.isenabled()
+    gc.disable()
+    gc.freeze()
+    restore_logs = _redirect(on_log)
+    try:
+        yield
+        gc.collect()
+    finally:
+        restore_logs()
+        gc.unfreeze()
+        if collecting:
+            gc.enable()
+        random.setstate(state)
+
+
+def _redirect(on_log: Callable[[LogEntry], None]) -> Callable[[], None]:
+    """Make `on_log` structlog's only processor. The list is changed in place, because cached loggers refer to it."""
+
+    def take(_: object, method: str, entry: LogEntry) -> NoReturn:
+        entry.setdefault("level", "error" if method == "exception" else method)
+        on_log(entry)
+        raise structlog.DropEvent
+
+    configured = structlog.is_configured()
+    processors = structlog.get_config()["processors"]
+    if not isinstance(processors, list):
+        structlog.configure(processors=[take])
+        return lambda: structlog.configure(processors=processors)
+    before = list[Any](processors)  # pyright: ignore[reportUnknownArgumentType]
+    processors[:] = [take]
+    structlog.configure(processors=processors)  # pyright: ignore[reportUnknownArgumentType]
+
+    def restore() -> None:
+        processors[:] = before
+        if not configured:
+            structlog.reset_defaults()
+
+    return restore

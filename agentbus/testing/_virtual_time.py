@@ -12,23 +12,43 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import linecache
 import selectors
 import threading
-from collections.abc import Callable, Coroutine, Generator, Mapping
+from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
 from contextvars import Context
 from functools import partial
+from pathlib import Path
+from types import CodeType, FrameType
 from typing import Any, NoReturn, TypeVar
 
-from ._await_locations import describe_tasks
 from ._errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
 from ._simulated_process import Process, process_of
 
+MOST = 20
+"""The maximum number of tasks that an error lists. Further tasks are only counted."""
+_LIBRARIES = (str(Path(asyncio.__file__).parent), str(Path(__file__).parent.parent))
 T = TypeVar("T")
-
 MAX_TURNS = 1_000_000
 """The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
 """Loop iterations between two collections of young garbage. Fixed points keep the effects of finalizers repeatable."""
+_OUTSIDE = {
+    "a thread": (
+        "run_in_executor",
+        "use `await ctx.work(function, ..., takes_s=1.0)`, or call the function itself; for a Node write `await "
+        "sim.node(...)`",
+    ),
+    "a name server": ("getaddrinfo getnameinfo", "agents reach one another through nodes of `await sim.node(...)`"),
+    "a socket": (
+        "create_connection create_server create_unix_connection create_unix_server create_datagram_endpoint "
+        "connect_accepted_socket start_tls sendfile sock_recv sock_recv_into sock_recvfrom sock_recvfrom_into "
+        "sock_sendall sock_sendto sock_connect sock_accept sock_sendfile add_reader add_writer",
+        "agents reach one another through nodes of `await sim.node(...)`; give anything else to the agent as an "
+        "argument",
+    ),
+    "a process": ("subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe", "simulate it by an agent"),
+}
 
 
 class NumberedFuture(asyncio.Future[T]):
@@ -217,24 +237,6 @@ def _number(fileobj: Any) -> int:
     return fileobj if isinstance(fileobj, int) else fileobj.fileno()
 
 
-_OUTSIDE = {
-    "a thread": (
-        "run_in_executor",
-        "use `await ctx.work(function, ..., takes_s=1.0)`, or call the function itself; for a Node write `await "
-        "sim.node(...)`",
-    ),
-    "a name server": ("getaddrinfo getnameinfo", "agents reach one another through nodes of `await sim.node(...)`"),
-    "a socket": (
-        "create_connection create_server create_unix_connection create_unix_server create_datagram_endpoint "
-        "connect_accepted_socket start_tls sendfile sock_recv sock_recv_into sock_recvfrom sock_recvfrom_into "
-        "sock_sendall sock_sendto sock_connect sock_accept sock_sendfile add_reader add_writer",
-        "agents reach one another through nodes of `await sim.node(...)`; give anything else to the agent as an "
-        "argument",
-    ),
-    "a process": ("subprocess_exec subprocess_shell connect_read_pipe connect_write_pipe", "simulate it by an agent"),
-}
-
-
 def _name_of(function: Callable[..., object]) -> str:
     """Return a function's name. For a wrapper such as that of `asyncio.to_thread`, return the innermost name."""
     if isinstance(function, partial):
@@ -255,3 +257,41 @@ def _refusal(name: str, what: str, remedy: str) -> Callable[..., NoReturn]:
 for _what, (_names, _remedy) in _OUTSIDE.items():
     for _name in _names.split():
         setattr(VirtualTimeLoop, _name, _refusal(_name, _what, _remedy))
+
+
+def describe_tasks(tasks: Iterable[asyncio.Task[object]]) -> str:
+    """Return one line for each task, with its name and the place where it is waiting."""
+    lines = [f"  {task.get_name()}: {where(task)}" for task in tasks]
+    hidden = len(lines) - MOST
+    return "\n".join([*lines[:MOST], *([f"  and {hidden} more"] if hidden > 0 else [])]) or "  no task"
+
+
+def where(task: asyncio.Task[object]) -> str:
+    """Return ``file:line in function: source`` for a task's innermost await, preferring the user's own code."""
+    frames = list(_frames(task.get_coro()))
+    if not frames:
+        return "finished" if task.done() else "not started, or in an awaitable without frames"
+    theirs = [frame for frame in frames if not frame.f_code.co_filename.startswith(_LIBRARIES)]
+    frame = (theirs or frames)[-1]
+    text = _place(frame.f_code, frame.f_lineno)
+    if frame is frames[-1]:
+        return text
+    return f"{text}  (in {frames[-1].f_code.co_qualname})"
+
+
+def _place(code: CodeType, line: int) -> str:
+    source = linecache.getline(code.co_filename, line).strip()
+    return f"{code.co_filename}:{line} in {code.co_qualname}" + (f": {source}" if source else "")
+
+
+def _frames(awaitable: object) -> Iterable[FrameType]:
+    """Yield the frames of a chain of awaited coroutines, generators and async generators, outermost first."""
+    while awaitable is not None:
+        for frame_name, next_name in (("cr_frame", "cr_await"), ("gi_frame", "gi_yieldfrom"), ("ag_frame", "ag_await")):
+            frame = getattr(awaitable, frame_name, None)
+            if isinstance(frame, FrameType):
+                yield frame
+                awaitable = getattr(awaitable, next_name, None)
+                break
+        else:
+            return

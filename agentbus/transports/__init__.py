@@ -43,7 +43,7 @@ def open_transport(url: str | None, *, name: str) -> Transport:
                 raise ConfigurationError(text) from None
             return MemoryTransport(broker, name=name)
         case "embedded":
-            from .embedded._transport import EmbeddedTransport
+            from .embedded._server import EmbeddedTransport
 
             return EmbeddedTransport(rest, name=name)
         case "nats" | "tls":

@@ -1,16 +1,29 @@
-"""Value types for the settings and contents of streams, which are the durable part of a `Transport`."""
+"""The settings and contents of streams, and the validation and ``Nats-`` headers of stored messages."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar, cast
 
+from .._subjects import check_subject
+from .._validation import check_duration
+from ..errors import ConfigurationError
+
+MESSAGE_ID = "Nats-Msg-Id"
+EXPECTED = "Nats-Expected-Last-Subject-Sequence"
+AMONG = "Nats-Expected-Last-Subject-Sequence-Subject"
+TTL = "Nats-TTL"
+RESERVED = "Nats-"
+"""The prefix of the broker's own headers."""
+MARKER = "Nats-Marker-Reason"
+"""The header of the markers that a stream can store in place of expired and purged messages."""
 Headers = Mapping[str, str]
 Number = TypeVar("Number", int, float)
-
 MAX_BATCH = 1000
 """The maximum number of messages in a batch. This is the limit of nats-server."""
+_UNLIMITED = {"max_bytes": -1, "max_age_s": 0.0, "max_messages": -1, "per_subject": -1}
+_LIMITS = ("max_bytes", "max_age_s", "max_messages", "duplicate_window_s", "replicas")
 
 
 class _DefaultInt(int):
@@ -58,9 +71,6 @@ class StreamLimits:
     duplicate_window_s: float = default(120.0)
     replicas: int = ONE
     shrink: bool = False
-
-
-_UNLIMITED = {"max_bytes": -1, "max_age_s": 0.0, "max_messages": -1, "per_subject": -1}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,9 +132,6 @@ class StreamSpec:
         if self.shrink or name == "duplicate_window_s":
             return mine
         return _UNLIMITED[name] if _UNLIMITED.get(name) in (mine, its) else max(mine, its)
-
-
-_LIMITS = ("max_bytes", "max_age_s", "max_messages", "duplicate_window_s", "replicas")
 
 
 def _is_default(value: float) -> bool:
@@ -219,3 +226,48 @@ class StoredMessage:
     headers: Headers | None
     sequence: int
     time_s: float
+
+
+def stamped(
+    message_id: str, headers: Headers | None, expected: int | None, among: str, ttl_s: float | None
+) -> dict[str, str]:
+    """Return the headers of a message to store.
+
+    Raises:
+        ConfigurationError: `ttl_s` is invalid, or `among` is given without `expected`.
+    """
+    marks = {**(headers or {}), MESSAGE_ID: message_id}
+    if expected is not None:
+        marks[EXPECTED] = str(expected)
+    if among:
+        if expected is None:
+            raise ConfigurationError(f"among={among!r} requires expected=. Pass the expected sequence number too.")
+        marks[AMONG] = check_subject(among, pattern=True)
+    if ttl_s is not None:
+        check_duration("ttl_s", ttl_s)
+        if ttl_s < 1 or ttl_s != int(ttl_s):
+            raise ConfigurationError(f"ttl_s={ttl_s} is invalid. Use whole seconds, at least 1.")
+        marks[TTL] = f"{int(ttl_s)}s"
+    return marks
+
+
+def stamped_batch(writes: Sequence[Write], message_id: str) -> list[tuple[Write, dict[str, str]]]:
+    """Return the messages of a batch with their headers. Each message id is derived from the id of the batch.
+
+    Raises:
+        ConfigurationError: The batch is empty, is longer than `MAX_BATCH`, repeats a subject, or has an invalid TTL.
+    """
+    if not 1 <= len(writes) <= MAX_BATCH:
+        raise ConfigurationError(f"a batch of {len(writes)} messages is not allowed. Write 1 to {MAX_BATCH} messages.")
+    if len({write.subject for write in writes}) < len(writes):
+        raise ConfigurationError("a batch writes a subject twice. Write each subject only once.")
+    return [
+        (write, stamped(f"{message_id}.{number}", write.headers, write.expected, "", write.ttl_s))
+        for number, write in enumerate(writes)
+    ]
+
+
+def own_headers(headers: Headers | None) -> Headers | None:
+    """Remove the broker's headers, except for `MARKER`. Return None if no header remains."""
+    told = (headers or {}).items()
+    return {name: value for name, value in told if name == MARKER or not name.startswith(RESERVED)} or None

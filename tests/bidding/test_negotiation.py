@@ -28,7 +28,7 @@ from agentbus.bidding._contract_net import (
     Tick,
     Withdrawn,
 )
-from agentbus.bidding._known_bidders import Audience
+from agentbus.bidding._job_records import Audience
 from agentbus.errors import (
     AllFailed,
     Busy,

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Message, Node, on
-from agentbus.declared._field_numbers import number_of
+from agentbus.declared._class_parser import number_of
 from tests.cli.commands import agentbus
 from tests.declared.test_changed_types import declare
 from tests.nats_server import NatsServer

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.empty_pb2 import Empty
 
 from agentbus import Message, field
-from agentbus.declared._field_numbers import number_of
+from agentbus.declared._class_parser import number_of
 from agentbus.errors import DefinitionError
 
 

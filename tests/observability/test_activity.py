@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.observability._active_agents import AT_ONCE, CHANGED, LOOKS, Activity
-from agentbus.observability._counters import AgentStatistics, Counters
+from agentbus.observability._counters import AT_ONCE, CHANGED, LOOKS, Activity, AgentStatistics, Counters
 
 
 class Counting:

@@ -18,7 +18,7 @@ import structlog
 
 from agentbus.errors import ConfigurationError
 from agentbus.observability import _log_setup as logs
-from agentbus.observability._tracebacks import traced
+from agentbus.observability._loggers import traced
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -156,7 +156,7 @@ def test_importing_agentbus_sets_nothing_up() -> None:
 
 
 def test_no_such_level_is_named() -> None:
-    with pytest.raises(ConfigurationError, match="'loud' is not a log level. Use one of debug, info"):
+    with pytest.raises(ConfigurationError, match=r"'loud' is not a log level\. Use one of debug, info"):
         logs.configure("loud")
 
 
@@ -174,7 +174,7 @@ def test_a_log_that_nobody_reads_harms_nothing(monkeypatch: pytest.MonkeyPatch) 
 
 SAY = """
 from agentbus.observability import logs
-from agentbus.observability._tracebacks import traced
+from agentbus.observability._loggers import traced
 import structlog
 logs.configure()
 structlog.get_logger("agentbus").info("up", agent="hall")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from agentbus.observability._rate_limited_log import REMEMBER, Reports
+from agentbus.observability._loggers import REMEMBER, Reports
 from agentbus.testing import Simulation
 
 KEY = ("failed", "hall", "hear")

@@ -15,7 +15,7 @@ import pytest
 import structlog
 
 from agentbus.observability import _log_setup as logs
-from agentbus.observability._loggers import get_logger
+from agentbus.observability._loggers import get_logger, traced
 from agentbus.observability._terminal import (
     json_text,
     listed_name,
@@ -24,7 +24,6 @@ from agentbus.observability._terminal import (
     shell_command,
     shell_word,
 )
-from agentbus.observability._tracebacks import traced
 from tests.observability.test_logs import bare_logging
 
 HARMLESS = "Donau\u00addampfer 10.15\u202fAM \u00a0 \U0001f3f4\U000e0067\U000e007f 👩\u200d🔬 \U0001faff \u200f\u05e9"

@@ -255,7 +255,7 @@ def test_a_crash_loses_the_connection_at_once_and_keeps_its_jobs_unsettled() -> 
             await waiting
         with pytest.raises(Closed):
             world.links["b"].send("a", b"")
-        with pytest.raises(ConfigurationError, match="no connection 'b' at this broker. The connections are: a, c"):
+        with pytest.raises(ConfigurationError, match=r"no connection 'b' at this broker\. The connections are: a, c"):
             world.broker.crash("b")
         world.links["a"].send("b", b"", "a")
         await world.links["a"].flush()

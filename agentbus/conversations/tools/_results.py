@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from pydantic_core import to_json
 
 from ...errors import said
-from ...observability._tracebacks import traced
+from ...observability._loggers import traced
 from .._chat_values import ToolDefinition
 
 SECRET = "(secret)"

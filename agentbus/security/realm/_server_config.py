@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...transports.embedded._websocket import websocket
+from ...transports.embedded._config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
 """Ping interval between the servers of a cluster. A server that hangs is given up after some 6 s, in place of the half

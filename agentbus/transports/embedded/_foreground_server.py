@@ -19,10 +19,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.transports.embedded._address import ServerAddress, answers, read_address
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder
 from agentbus.transports.embedded._file_lock import FileLock, make_private, try_lock
-from agentbus.transports.embedded._guardian_launcher import failure_stamp, failure_text, late_text, spawn
+from agentbus.transports.embedded._guardian_launcher import (
+    ServerAddress,
+    answers,
+    failure_stamp,
+    failure_text,
+    late_text,
+    read_address,
+    spawn,
+)
 from agentbus.transports.embedded._server_binary import find_server
 from agentbus.transports.embedded._server_guardian import CONFIG, GUARDIAN_LOCK, LOG, write_private
 

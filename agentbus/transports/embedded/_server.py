@@ -7,6 +7,9 @@ guardian with the same data and, if it is still free, the same port.
 
 The server listens only on 127.0.0.1 and requires a password. The password changes with each run, and is stored only in
 files of mode 0600 in a folder of mode 0700. This works only on Unix. On Windows, run a nats-server and pass its URL.
+
+`EmbeddedTransport` resolves the server's address before every connection attempt. This restarts a server that has died,
+and finds a server whose port has changed.
 """
 
 from __future__ import annotations
@@ -17,14 +20,25 @@ from types import TracebackType
 from typing import Self
 
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.transports.embedded._address import ServerAddress, answers, read_address
 from agentbus.transports.embedded._config import DEFAULT_NAME, ServerOptions, embedded_folder, render, server_folder
 from agentbus.transports.embedded._file_lock import FileLock, make_private, try_lock
-from agentbus.transports.embedded._guardian_launcher import failure_stamp, failure_text, late_text, start_guardian
+from agentbus.transports.embedded._guardian_launcher import (
+    ServerAddress,
+    answers,
+    failure_stamp,
+    failure_text,
+    late_text,
+    read_address,
+    start_guardian,
+)
 from agentbus.transports.embedded._server_guardian import CONFIG, GUARDIAN_LOCK, USERS_LOCK
 
-__all__ = ["EmbeddedServer", "ServerAddress", "ServerOptions", "acquire", "acquire_url"]
+from ...errors import Unauthorized
+from .._interface import LinkWatcher
+from ..nats._transport import Endpoint, NatsTransport
 
+ANYWHERE = "nats://127.0.0.1"
+__all__ = ["EmbeddedServer", "ServerAddress", "ServerOptions", "acquire", "acquire_url"]
 _POLL_S = 0.01
 
 
@@ -177,3 +191,55 @@ async def _share(folder: Path) -> FileLock:
         if lock is not None:
             return lock
         await asyncio.sleep(_POLL_S)
+
+
+class EmbeddedTransport(NatsTransport):
+    """A transport that connects to this user's embedded nats-server.
+
+    Args:
+        where: The part of the URL after ``embedded://``, which is empty, a name or an absolute path.
+        name: The name of the connection.
+    """
+
+    def __init__(self, where: str, *, name: str = "agentbus") -> None:
+        super().__init__(ANYWHERE, name=name, resolve=self._resolve)
+        self._where = f"embedded://{where}"
+        self._server: EmbeddedServer | None = None
+
+    @property
+    def url(self) -> str:
+        return self._where
+
+    async def connect(self, *, timeout_s: float = 10.0, watcher: LinkWatcher | None = None) -> None:
+        """Start the server if necessary, and connect to it. See `Transport.connect`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout_s
+        if self._server is None:
+            self._server = await acquire_url(self._where, timeout_s=timeout_s)
+        try:
+            while True:
+                try:
+                    await super().connect(timeout_s=max(0.1, deadline - loop.time()), watcher=watcher)
+                    return
+                except Unauthorized:
+                    # The server was restarted in the meantime, and has a new password.
+                    if loop.time() >= deadline:
+                        raise
+        except BaseException:
+            self._server.release()
+            self._server = None
+            raise
+
+    async def close(self, *, timeout_s: float = 1.0) -> None:
+        """Close the connection, and release the server. See `Transport.close`."""
+        try:
+            await super().close(timeout_s=timeout_s)
+        finally:
+            if self._server is not None:
+                self._server.release()
+                self._server = None
+
+    async def _resolve(self) -> Endpoint:
+        assert self._server is not None, "connect before resolving"
+        address = await self._server.ensure()
+        return Endpoint(url=address.url, user=address.user, password=address.password)

@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 from ...errors import ConfigurationError
 from .._interface import Receiver
 from ._connection import BROKER, Link, Observer
-from ._link_faults import LinkFaults
+from ._faulty_network import LinkFaults
 from ._router import Exchange
 from ._subscription_trie import Interest
 

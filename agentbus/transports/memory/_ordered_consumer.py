@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from .._interface import StoredMessage
-from .._store_validation import own_headers
+from .._stream_specs import own_headers
 from ._connection import Link
 from ._stream import Entry, MemoryStream
 

@@ -21,8 +21,7 @@ from random import Random
 from weakref import ref
 
 from ...errors import StorageFailed
-from ...observability._loggers import get_logger
-from ...observability._tracebacks import traced
+from ...observability._loggers import get_logger, traced
 from .._interface import (
     NO_RESPONDERS,
     ConsumerSpec,
@@ -34,10 +33,9 @@ from .._interface import (
     StreamSpec,
     StreamState,
 )
-from .._store_validation import AMONG, EXPECTED, MESSAGE_ID, TTL
+from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL
 from ._connection import BROKER, MESSAGE_BYTES, Link, Observer, header_bytes
-from ._consumer import Delivery, Pull, Settlement
-from ._delivery import MemoryJob
+from ._consumer import Delivery, MemoryJob, Pull, Settlement
 from ._faulty_network import Network, Parcel
 from ._ordered_consumer import Following, Told
 from ._stream import Append

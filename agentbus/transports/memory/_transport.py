@@ -27,7 +27,7 @@ from .._interface import (
     StreamState,
     Write,
 )
-from .._store_validation import stamped, stamped_batch
+from .._stream_specs import stamped, stamped_batch
 from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, Link, Observer, header_bytes
 from ._consumer import Pull

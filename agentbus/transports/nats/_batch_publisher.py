@@ -23,7 +23,7 @@ import secrets
 from ..._backoff import backoff_s
 from ...errors import AgentBusError
 from .._interface import TOGETHER_S, Headers, Stored, Unplaced
-from .._store_validation import MESSAGE_ID
+from .._stream_specs import MESSAGE_ID
 from ._api_requests import Question, Wire
 
 FEWEST = 4

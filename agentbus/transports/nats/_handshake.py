@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib.metadata
+import json
 import re
 import ssl
 from base64 import b64encode
@@ -29,14 +30,16 @@ from nats.aio.transport import TcpTransport
 
 from ...errors import ConfigurationError, NotConnected, Unauthorized
 from ._connection import Link, Owner
-from ._creds import read_creds
 from ._endpoint import Endpoint, Server
 from ._protocol import View
 
+MAX_BYTES = 1 << 20
+"""The maximum size of a ``.creds`` file. A real file has a few kilobytes."""
+_SECTIONS = {"NATS USER JWT": r"[\w.=-]+", "USER NKEY SEED": r"[A-Z2-7]+"}
+"""The title of each section of a ``.creds`` file, and the pattern of its value."""
 CLIENT_FLOOR = (2, 16)
 """Older versions of nats-py let a line break in a subject inject protocol commands."""
 SERVER_FLOOR = (2, 14)
-
 _NONCE = re.compile(r"[A-Za-z0-9+/_=-]{1,128}")
 _NAMES = (62, 63, 64)
 """OpenSSL's error codes for a trusted certificate with the wrong host name, email address or IP address."""
@@ -292,3 +295,32 @@ def _refused(text: str, where: str, *, identity: bool) -> Exception:
     if any(word in text.lower() for word in _DENIED):
         return Unauthorized(f"{where} refused the credentials ({text}): check user and password, token or creds")
     return NotConnected(f"{where} refused the connection: {text}")
+
+
+def read_creds(path: str) -> str:
+    """Read a ``.creds`` file, and return its JWT and NKEY seed in the layout that ``nsc`` writes.
+
+    nats-py's own reader keeps a carriage return as part of each value, and never returns if the file has no JWT.
+
+    Raises:
+        OSError: the file cannot be read.
+        Unauthorized: a section is missing or damaged. The error does not quote the file, which holds a secret.
+    """
+    with open(path, "rb") as file:
+        content = file.read(MAX_BYTES)
+    text = content.decode(json.detect_encoding(content), "replace")
+    return "".join(
+        f"-----BEGIN {title}-----\n{_value(text, title, path)}\n------END {title}------\n\n" for title in _SECTIONS
+    )
+
+
+def _value(text: str, title: str, path: str) -> str:
+    # A mail program may have wrapped the long line, so all white space between the markers is dropped.
+    found = re.search(rf"BEGIN {title}-*(.*?)(?:-{{3,6}}END {title}|\Z)", text, re.DOTALL)
+    value = "".join(found[1].split()) if found else ""
+    if not re.fullmatch(_SECTIONS[title], value, re.ASCII):
+        raise Unauthorized(
+            f"the credentials file {path} has {'a damaged' if found else 'no'} section 'BEGIN {title}'. "
+            "Copy the complete .creds file again."
+        )
+    return value

@@ -18,7 +18,7 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
-from .._store_validation import own_headers
+from .._stream_specs import own_headers
 from ._api_requests import Wire
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
 from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S

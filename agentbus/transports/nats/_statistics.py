@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...errors import ConnectionFailed
-from ...observability._tracebacks import traced
+from ...observability._loggers import traced
 
 QUIET_S = 1.0
 """The minimum interval between two log lines of one kind, in seconds."""

@@ -14,7 +14,7 @@ from typing import Any
 from ..._subjects import check_subject
 from ...errors import NotConnected, StorageFailed
 from .._interface import StoredMessage
-from .._store_validation import own_headers
+from .._stream_specs import own_headers
 from ._jetstream import ApiError, JetStream
 from ._protocol import parse_headers
 

@@ -23,7 +23,7 @@ from dataclasses import replace
 
 from ...errors import Conflict, NotConnected, StorageFailed
 from .._interface import TOGETHER_S, Headers, Stored, Write
-from .._store_validation import MESSAGE_ID, stamped, stamped_batch
+from .._stream_specs import MESSAGE_ID, stamped, stamped_batch
 from ._api_requests import Answer
 from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream

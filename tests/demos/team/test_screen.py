@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from agentbus import Context, DeadlineExceeded
-from agentbus.bidding._job_results import Deal, Winner
+from agentbus.bidding._contracts import Deal, Winner
 from agentbus.conversations import Part
 from agentbus.demos.team._agents import REPORT, Subtask
 from agentbus.demos.team._approval_prompt import ApprovalPrompt
