@@ -1,17 +1,17 @@
-"""Auctions, an order book, assignments, bundles of tasks, reputation, and an escrow ledger.
+"""Auctions, an order book, assignments, task bundles, reputation, and an escrow ledger.
 
 The mechanisms are state machines without I/O. `handle` takes an event and returns effects, and `next_deadline` returns
 the time of the next `Tick`. They need no clock, no random numbers and no network. Amounts are whole numbers of ticks
-(`Ticks`); only CBBA, which moves no money, has floats.
+(see `Ticks`). Only CBBA, which moves no money, uses floats.
 
-* one lot: `first_price`, `vickrey`, `CommitReveal` (sealed bids); `EnglishAuction`, `DutchAuction` (open bids); each a
-  sale or, with `Side.LOWEST`, a procurement
-* one good, many buyers and sellers: `DoubleAuction` over an `OrderBook`
-* many lots, one for each bidder: `assign`, or `AssignmentAuctioneer` and `AssignmentBidder`
-* many tasks for a team without an auctioneer: `BundleAgent`
-* trust in agents: `Reputation`
-* money: `EscrowLedger`, the agent that keeps accounts, and `EscrowClient`; see `agentbus.market.escrow`
-* from a demand to its payment: `agentbus.market.agreements`
+* One lot: `first_price`, `vickrey` and `CommitReveal` take sealed bids, and `EnglishAuction` and `DutchAuction` take
+  open bids. Each is a sale or, with `Side.LOWEST`, a procurement.
+* One good with many buyers and sellers: `DoubleAuction`, which uses an `OrderBook`.
+* Many lots, one per bidder: `assign`, or `AssignmentAuctioneer` with `AssignmentBidder`.
+* Many tasks for a team without an auctioneer: `BundleAgent`.
+* Trust in agents: `Reputation`.
+* Money: the agent `EscrowLedger` keeps accounts, and `EscrowClient` calls it. See `agentbus.market.escrow`.
+* The whole process from a demand to its payment: `agentbus.market.agreements`.
 """
 
 from __future__ import annotations

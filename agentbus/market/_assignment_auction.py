@@ -30,9 +30,9 @@ from ._model import MAX_AMOUNT, Side, Tick
 SCALE_DOWN = 5
 """The divisor of epsilon from phase to phase; Bertsekas advises 4 to 10."""
 MAX_LOTS = 4096
-TABLE = "give a list of rows, each of them one bidder's whole numbers"
+TABLE = "pass a list of rows, each with one bidder's whole numbers"
 PATIENCE = 50
-"""The number of offers for each lot after which bidders probably want the same lots."""
+"""Offers per lot after which the bidders are assumed to compete for the same lots."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,12 +67,12 @@ class Offer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Assigned:
-    """The last effect: the result of the auction.
+    """The final effect, which is the result of the auction.
 
     Attributes:
-        lots: the number of each bidder's lot.
-        prices: the final price of each lot, in units of value: a dual solution, within 1/n.
-        offers: the number of valid offers.
+        lots: The number of each bidder's lot.
+        prices: The final price of each lot in units of value. The prices are a dual solution to within 1/n.
+        offers: The number of valid offers.
     """
 
     lots: tuple[int, ...]
@@ -81,11 +81,11 @@ class Assigned:
 
 
 class AssignmentBidder:
-    """One bidder: knows its values of the lots, and answers calls.
+    """A bidder in an assignment auction. It knows its own values of the lots, and answers calls.
 
     Args:
-        number: the number of the bidder, from 0.
-        values: the value of each lot, whole numbers, also negative ones; a sequence or a numpy array.
+        number: The number of the bidder, starting at 0.
+        values: The value of each lot, as a sequence or numpy array of whole numbers, which may be negative.
     """
 
     def __init__(self, number: int, values: Sequence[int]) -> None:
@@ -109,18 +109,19 @@ class AssignmentBidder:
         return [Offer(bidder=self.number, number=call.number, lot=lot, price=price)]
 
     def next_deadline(self) -> None:
-        """None: a bidder only waits for calls."""
+        """Return None, because a bidder only reacts to calls."""
 
 
 class AssignmentAuctioneer:
-    """Keeps prices and owners, and calls bidders without a lot.
+    """The auctioneer of an assignment auction. It tracks prices and owners, and calls the bidders without a lot.
 
     Args:
-        n: the number of lots.
-        bidders: the number of bidders, `n` at most and by default. With fewer bidders there is only one phase, because
-            the lots that are left must keep the price 0.
-        spread: the greatest `AssignmentBidder.spread`; a value that is too small costs time, not the optimum.
-        patience_s: the time after which a call is repeated. A bidder that never answers blocks the others, so stop at a
+        n: The number of lots.
+        bidders: The number of bidders, at most and by default `n`. With fewer bidders there is only one phase, because
+            the unsold lots must keep the price 0.
+        spread: The largest `AssignmentBidder.spread`. A value that is too small costs time, but the result is still
+            optimal.
+        patience_s: The time after which a call is repeated. A bidder that never answers blocks the others, so set a
             deadline of your own.
     """
 
@@ -131,7 +132,7 @@ class AssignmentAuctioneer:
             text = f"an assignment has 1 to {MAX_LOTS} lots, and no more bidders than that"
             raise ConfigurationError(f"{self.bidders} bidders, {n} lots: {text}")
         if not number("patience_s", patience_s) > 0:
-            raise ConfigurationError(f"patience_s={patience_s}: seconds above 0")
+            raise ConfigurationError(f"patience_s={patience_s} is invalid. Use seconds above 0")
         self.n = n
         self.epsilon = max(1, spread // SCALE_DOWN) if self.bidders == n else 1
         self.patience_s = patience_s
@@ -145,7 +146,7 @@ class AssignmentAuctioneer:
         """The open calls: by bidder, the number of the call, and the time to repeat it."""
 
     def start(self, now: float) -> list[Call]:
-        """The first calls."""
+        """Start the auction, and return the first calls."""
         return [self._call(bidder, now) for bidder in range(self.bidders)]
 
     def handle(self, event: Offer | Tick, now: float) -> list[Call | Assigned]:
@@ -168,7 +169,7 @@ class AssignmentAuctioneer:
         if called is None or called[0] != offer.number:
             return []  # an answer to a call that was already answered, or repeated
         if type(offer.lot) is not int or type(offer.price) is not int or not 0 <= offer.lot < self.n:
-            return []  # no offer at all; the call is repeated when it is due
+            return []  # invalid, so the call is repeated when it is due
         if offer.price < self._prices[offer.lot] + self.epsilon:
             return [self._call(offer.bidder, now)]  # the price has risen meanwhile
         del self._open[offer.bidder]
@@ -230,7 +231,7 @@ def assign(values: Sequence[Sequence[int]], side: Side = Side.HIGHEST) -> list[i
     for row in values:
         if len(row) != columns:
             raise ConfigurationError(f"{len(row)} values for {columns} lots: give each bidder a value for each lot")
-    if rows > columns:  # the lots look for bidders
+    if rows > columns:  # swap the roles, so that lots bid for bidders
         found: list[int | None] = [None] * rows
         for lot, bidder in enumerate(_auctioned([list(lot) for lot in zip(*values, strict=True)], side)):
             found[bidder] = lot
@@ -243,12 +244,12 @@ def _auctioned(values: Sequence[Sequence[int]], side: Side) -> tuple[int, ...]:
     rows, columns = len(values), len(values[0])
     signed = [[side.sign * value for value in row] for row in values]
     if rows < columns:
-        # Of its best lots, as many as there are bidders, one is left for each whatever the others get.
+        # With r bidders, one of a bidder's r best lots is always free, so the other lots can be ignored.
         wanted = {lot for row in signed for lot in nlargest(rows, range(columns), key=row.__getitem__)}
         if len(wanted) < columns:
             lots = sorted(wanted)
             return tuple(lots[lot] for lot in _auctioned([[row[lot] for lot in lots] for row in signed], Side.HIGHEST))
-        # Usually fast, but slow if bidders want the same lots. Then bidders without wishes are added up to the number.
+        # This is slow if bidders compete for the same lots. In that case, pad with indifferent bidders.
         outcome = _held(signed, PATIENCE * columns)
         if outcome is not None:
             return outcome.lots
@@ -278,7 +279,7 @@ def _row(values: object) -> list[int]:
     """One bidder's values, as ints. Raises `ConfigurationError` unless they are whole numbers."""
     row = listed(values)
     if row is None:
-        raise ConfigurationError(f"{shown(values)} is no bidder's row of values: {TABLE}")
+        raise ConfigurationError(f"{shown(values)} is not a bidder's row of values: {TABLE}")
     if not row:
         raise ConfigurationError("0 values: give each bidder a value for each lot")
     found: list[int] = []

@@ -1,18 +1,20 @@
-"""CBBA, the consensus-based bundle algorithm: a team shares tasks without an auctioneer. Pure.
+"""CBBA, the consensus-based bundle algorithm, with which a team shares tasks without an auctioneer. Pure.
 
-Each agent greedily adds the tasks with the greatest gain to its bundle. It sends its neighbours the winner and the bid
-that it knows for each task, and updates its own by Table 1 of the paper: the greater bid wins, and newer information
-replaces older. An agent that is outbid drops that task and those that it added later, whose gains depended on it, and
-chooses again. When gains diminish (a task gains no more when more are in the bundle) all agree on an assignment without
-conflicts that is worth at least half of the optimum. For other gains a bid is no higher than the one before it in the
-bundle, so that it still ends (Johnson et al. 2010), though without that promise.
+Each agent greedily adds the tasks with the greatest gain to its bundle. It sends its neighbours the winner and bid that
+it knows for each task, and merges their messages by Table 1 of the paper: the higher bid wins, and newer information
+replaces older. An agent that is outbid drops that task and the tasks that it added later, whose gains depended on it,
+and chooses again.
 
-Messages may be lost and reordered. Each carries the number of its sender's round, in place of the paper's time of
-reception, so a late message is recognised and no clock matters. In each round every agent sends all that it knows. A
-bundle of one is the consensus-based auction algorithm (CBAA).
+With diminishing gains (a task never gains more in a larger bundle), all agents agree on a conflict-free assignment that
+is worth at least half of the optimum. For other gains, each bid is capped at the previous bid in the bundle. The
+algorithm then still terminates (Johnson et al. 2010), but without that guarantee.
+
+Messages may be lost and reordered. Each carries its sender's round number instead of the paper's time of reception, so
+a late message is recognised without a clock. In each round, every agent sends all that it knows. With a bundle size of
+one, this is the consensus-based auction algorithm (CBAA). Bids are trusted.
 
 Source: H.-L. Choi, L. Brunet, J. P. How, Consensus-based decentralized auctions for robust task allocation, IEEE
-Transactions on Robotics 25(4), 2009. The bids are believed.
+Transactions on Robotics 25(4), 2009.
 """
 
 from __future__ import annotations
@@ -68,26 +70,26 @@ class Tell(NamedTuple):
 
 
 class BundleAgent:
-    """One agent of the team.
+    """One member of a team that shares tasks by CBBA.
 
     Args:
-        name: unique in the team.
-        tasks: the names of all tasks.
-        value: returns the value of a path, that is a tuple of tasks in the order of doing them; always the same for the
-            same path. A new task is inserted where it gains most. The agent bids only for finite gains above 0.
-        neighbours: the agents that it exchanges messages with; the team must be connected.
-        capacity: the most tasks in its bundle.
-        period_s: the time between two rounds, seconds.
-        rounds: the number of rounds; then its bundle is final. Without losses a team agrees within ``min(tasks, agents
-            * capacity) * diameter`` rounds (section VI of the paper), and usually much sooner; with losses, later by
-            the number of attempts that a message needs.
-        now: the time; later calls use the same clock.
+        name: A name that is unique in the team.
+        tasks: The names of all tasks.
+        value: Returns the value of a path, which is a tuple of tasks in execution order. It must be deterministic. A
+            new task is inserted where it gains most. The agent bids only for finite gains above 0.
+        neighbours: The agents with which it exchanges messages. The team must be connected.
+        capacity: The maximum number of tasks in its bundle.
+        period_s: The time between rounds.
+        rounds: The number of rounds, after which the bundle is final. Without message loss, a team agrees within
+            ``min(tasks, agents * capacity) * diameter`` rounds (section VI of the paper), and usually much sooner. With
+            loss, multiply this by the number of attempts that a message needs.
+        now: The current time. Later calls must use the same clock.
 
     Attributes:
-        bundle: its tasks in the order in which they were added.
-        path: the same in the order of doing them.
-        round: the number of rounds that it has begun.
-        changed: the last round in which any of its claims changed.
+        bundle: Its tasks in the order in which they were added.
+        path: The same tasks in execution order.
+        round: The number of rounds started.
+        changed: The last round in which any of its claims changed.
     """
 
     def __init__(
@@ -107,8 +109,8 @@ class BundleAgent:
         capacity, period_s, rounds = count("capacity", capacity), number("period_s", period_s), count("rounds", rounds)
         if not name or capacity < 1 or not 0 < period_s < inf or len(self.tasks) > MAX_TASKS:
             raise ConfigurationError(
-                f"agent {name!r}, capacity {capacity}, period_s {period_s}, {len(self.tasks)} tasks: an agent has a "
-                f"name, a capacity of 1 or more, a period above 0 and at most {MAX_TASKS} tasks"
+                f"agent {name!r}, capacity {capacity}, period_s {period_s}, {len(self.tasks)} tasks: an agent "
+                f"needs a name, a capacity of 1 or more, a period above 0 and at most {MAX_TASKS} tasks"
             )
         self.capacity = capacity
         self.period_s = period_s
@@ -151,8 +153,10 @@ class BundleAgent:
         return dict(self._claims)
 
     def settled(self, rounds: int) -> bool:
-        """Whether nothing has changed for that number of rounds. If it is above the team's diameter, and above the
-        delay by losses, nothing will change any more."""
+        """Return whether nothing has changed for this many rounds.
+
+        If `rounds` exceeds the team's diameter and the delay caused by lost messages, the result is final.
+        """
         return self.round - self.changed >= rounds
 
     def next_deadline(self) -> float | None:
@@ -238,19 +242,19 @@ class BundleAgent:
             return heard.get(agent, 0) > self._heard.get(agent, 0)
 
         me, they, holder = self.name, theirs.winner, mine.winner
-        if they == sender:  # the sender believes that it wins itself
+        if they == sender:  # the sender believes that it has won
             if holder == me:
                 return theirs if theirs.beats(mine) else mine
             if holder in {sender, ""}:
                 return theirs
             return theirs if newer(holder) or theirs.beats(mine) else mine
-        if they == me:  # the sender believes that it is mine
+        if they == me:  # the sender believes that this agent has won
             if holder == sender or (holder not in {me, ""} and newer(holder)):
                 return NOBODY
             return mine
         if not they:  # the sender knows no winner
             return theirs if holder == sender or (holder not in {me, ""} and newer(holder)) else mine
-        if holder == me:  # the sender believes in a third
+        if holder == me:  # the sender believes that a third agent has won
             return theirs if newer(they) and theirs.beats(mine) else mine
         if holder == sender:
             return theirs if newer(they) else NOBODY

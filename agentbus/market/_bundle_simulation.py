@@ -1,4 +1,4 @@
-"""Runs a team of `BundleAgent`s in rounds, without a broker or an event loop: for experiments, tests and benchmarks.
+"""Simulates a team of `BundleAgent`s without a broker or an event loop, for experiments, tests and benchmarks.
 
 The same ``rng`` gives the same run.
 """
@@ -37,14 +37,11 @@ class Rounds:
         self._flight: dict[int, list[tuple[str, Beliefs]]] = {}
 
     def run(self, most: int, quiet: int) -> bool:
-        """Runs until nothing has changed for `quiet` rounds.
+        """Run until nothing has changed for `quiet` rounds, and return whether all agents have settled.
 
         Args:
-            most: the most rounds.
-            quiet: a number above the team's diameter and the delay.
-
-        Returns:
-            Whether all have settled.
+            most: The maximum number of rounds.
+            quiet: A number of rounds above the team's diameter and the delay.
         """
         for _ in range(most):
             self._begin()
@@ -53,7 +50,7 @@ class Rounds:
         return False
 
     def bundles(self) -> dict[str, tuple[str, ...]]:
-        """The tasks of each agent, in the order of doing them."""
+        """Return the tasks of each agent in execution order."""
         return {name: agent.path for name, agent in self.agents.items()}
 
     def _begin(self) -> None:

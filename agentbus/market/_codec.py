@@ -21,7 +21,7 @@ def encode(value: Value) -> Message:
     try:
         return getattr(wire, type(value).__name__)(**fields)
     except (TypeError, ValueError) as error:
-        raise SchemaMismatch(f"{value}: can't be written: {error}") from None
+        raise SchemaMismatch(f"{value} cannot be encoded: {error}") from None
 
 
 @overload
@@ -46,7 +46,7 @@ def decode(message: Message) -> Value:
     """The value of a message. Raises `SchemaMismatch` for a message of another kind."""
     kind = _VALUES.get(type(message))
     if kind is None:
-        raise SchemaMismatch(f"{type(message).__name__} says nothing of an agreement")
+        raise SchemaMismatch(f"{type(message).__name__} is not a message of an agreement")
     return kind(**{field.name: getattr(message, field.name) for field in message.DESCRIPTOR.fields})
 
 

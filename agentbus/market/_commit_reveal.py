@@ -1,11 +1,11 @@
-"""Commit and reveal: sealed bids that the auctioneer can't read either. Pure.
+"""Commit-reveal auctions, whose sealed bids not even the auctioneer can read. Pure.
 
-First each bidder sends a digest of its bid. When no more commitments are taken, it reveals the bid and the nonce. A
-digest is binding, because no other bid has it, and hiding, because the nonce is long and secret. It includes lot and
-bidder, so a copy from another bidder or auction is useless.
+Each bidder first sends a digest of its bid. After commitments have closed, it reveals the bid and the nonce. A digest
+is binding, because no other bid has the same digest, and hiding, because the nonce is long and secret. It includes the
+lot and the bidder, so a copy from another bidder or auction is useless.
 
-Invariants: a bid counts only if it matches the commitment of its own bidder. A bidder that committed either reveals in
-time or is listed in the forfeits, where a deposit is lost.
+Invariants: a bid counts only if it matches its bidder's commitment. A bidder that has committed either reveals in time
+or is listed in the forfeits, so that it can lose a deposit.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from ._model import (
 from ._sealed_auction import check_terms, misplaced, settle
 
 MIN_NONCE = 16
-"""The least length of a nonce, in bytes: 128 bits can't be guessed."""
+"""The minimum nonce length in bytes. 128 bits cannot be guessed."""
 MAX_NONCE = 1024
 DIGEST_BYTES = 32
 _DOMAIN = b"agentbus.market.bid.v1"
@@ -55,9 +55,11 @@ def commitment(lot: str, bidder: str, amount: int, nonce: bytes) -> bytes:
     """
     lot, bidder, amount = text("lot", lot), text("bidder", bidder), checked("amount", amount)
     if not _is_bytes(nonce):
-        raise ConfigurationError(f"nonce is of type {type(nonce).__name__}: take secrets.token_bytes(32)")
+        raise ConfigurationError(f"nonce is of type {type(nonce).__name__}. Use secrets.token_bytes(32)")
     if not MIN_NONCE <= len(nonce) <= MAX_NONCE:
-        raise ConfigurationError(f"a nonce of {len(nonce)} bytes: take {MIN_NONCE} to {MAX_NONCE}, from secrets")
+        raise ConfigurationError(
+            f"a nonce of {len(nonce)} bytes is invalid. Use {MIN_NONCE} to {MAX_NONCE} bytes from the secrets module"
+        )
     parts = (_DOMAIN, lot.encode(), bidder.encode(), amount.to_bytes(8, "big"), nonce)
     return sha256(b"".join(len(part).to_bytes(4, "big") + part for part in parts)).digest()
 
@@ -67,16 +69,16 @@ def _is_bytes(given: object) -> bool:
 
 
 class CommitReveal:
-    """An auction of one lot with commitments.
+    """A sealed-bid auction of one lot in which bidders first commit to their bids and then reveal them.
 
     Args:
-        lot: the name of the lot, part of each commitment.
-        commits_until_s: the end of commitments.
-        reveals_until_s: the end of reveals.
-        side: whether the highest or the lowest bid wins.
-        pricing: first or second price.
-        reserve: the worst amount that can win.
-        max_bidders: the most bidders; a further one is refused.
+        lot: The name of the lot, which is part of each commitment.
+        commits_until_s: The deadline for commitments.
+        reveals_until_s: The deadline for reveals.
+        side: Whether the highest or the lowest bid wins.
+        pricing: First or second price.
+        reserve: The worst amount that can win.
+        max_bidders: The maximum number of bidders. Further bidders are refused.
     """
 
     def __init__(
@@ -147,7 +149,7 @@ class CommitReveal:
         if len(digest) != DIGEST_BYTES:
             return Refusal(party=who, reason=Reason.NOT_A_COMMITMENT, text=f"{len(digest)} bytes, not {DIGEST_BYTES}")
         if who in self._digests:
-            return Refusal(party=who, reason=Reason.TWICE, text="one commitment a bidder; the first one binds")
+            return Refusal(party=who, reason=Reason.TWICE, text="each bidder may commit only once")
         if len(self._digests) >= self.max_bidders:
             return Refusal(party=who, reason=Reason.FULL, text=f"{self.max_bidders} have committed already")
         self._digests[who] = digest
@@ -156,11 +158,11 @@ class CommitReveal:
     def _reveal(self, reveal: Reveal) -> AuctionEffect:
         who = reveal.bidder
         if not self._revealing:
-            return Refusal(party=who, reason=Reason.TOO_EARLY, text="commitments are still taken: keep the bid secret")
+            return Refusal(party=who, reason=Reason.TOO_EARLY, text="commitments are still open. Keep the bid secret")
         if self.outcome is not None:
             return Refusal(party=who, reason=Reason.TOO_LATE, text="the auction is closed")
         if who not in self._digests:
-            return Refusal(party=who, reason=Reason.NO_COMMITMENT, text=f"{who!r} has committed to nothing")
+            return Refusal(party=who, reason=Reason.NO_COMMITMENT, text=f"{who!r} has made no commitment")
         if who in self._amounts:
             return Refusal(party=who, reason=Reason.TWICE, text="the bid is revealed already")
         wrong = wrong_amount(who, reveal.amount)
@@ -172,7 +174,7 @@ class CommitReveal:
         if not MIN_NONCE <= len(reveal.nonce) <= MAX_NONCE or not compare_digest(
             commitment(self.lot, who, reveal.amount, reveal.nonce), self._digests[who]
         ):
-            return Refusal(party=who, reason=Reason.MISMATCH, text="amount and nonce do not open the commitment")
+            return Refusal(party=who, reason=Reason.MISMATCH, text="the amount and nonce do not match the commitment")
         self._amounts[who] = reveal.amount
         return Accepted(bidder=who, amount=reveal.amount)
 

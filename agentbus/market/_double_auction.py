@@ -1,10 +1,12 @@
-"""The continuous double auction: buyers and sellers place orders, and matching orders trade at once. Pure.
+"""The continuous double auction and its order book. Matching orders of buyers and sellers trade at once. Pure.
 
-Rules: price-time priority; a trade is at the price of the waiting order; the rest of an order waits in the book. **A
-trader never trades with itself**: if a new order would meet an older one of the same trader, the rest of the new one is
-cancelled, and the older one keeps its place. Amounts are whole numbers, so no unit and no tick is lost.
+Orders have price-time priority. A trade is made at the price of the resting order, and the remainder of a new order
+rests in the book. **A trader never trades with itself.** If a new order would match an older order of the same trader,
+the remainder of the new order is cancelled, and the older order keeps its place. Amounts are whole numbers, so no unit
+and no tick is lost.
 
-Invariants: the best buyer's price is below the best seller's after each event; units bought are units sold.
+Invariants: after each event, the best buy price is below the best sell price. The units bought equal the units sold. No
+order with a quantity of 0 rests in the book.
 
 Source: D. Friedman, The double auction market institution: a survey, 1993.
 """
@@ -70,13 +72,13 @@ class Order:
 
 
 class OrderBook:
-    """The waiting orders."""
+    """The resting orders of buyers and sellers, by price and then by time. `DoubleAuction` matches them."""
 
     def __init__(self) -> None:
         self._orders: dict[str, Order] = {}
         self._levels: dict[tuple[OrderSide, int], OrderedDict[str, None]] = {}
         self._prices: dict[OrderSide, list[int]] = {OrderSide.BUY: [], OrderSide.SELL: []}
-        """Ascending after the multiplication by the side's sign: the best price is the last."""
+        """Each side's prices times its sign, in ascending order, so the best price is last."""
         self._counts: dict[str, int] = {}
 
     def __len__(self) -> int:
@@ -102,7 +104,7 @@ class OrderBook:
         return self._orders[next(iter(level))]
 
     def orders(self, side: OrderSide) -> Iterator[Order]:
-        """The orders of a side, the first one first."""
+        """Yield the orders of a side in priority order."""
         for key in reversed(self._prices[side]):
             for order_id in self._levels[side, side.value * key]:
                 yield self._orders[order_id]
@@ -222,12 +224,12 @@ DoubleAuctionEffect = Trade | Rests | Cancelled | Refusal
 
 
 class DoubleAuction:
-    """A market in one good.
+    """A continuous market for one good.
 
     Args:
-        closes_s: the time at which all waiting orders are cancelled, and no more are taken; None: never.
-        max_orders: the most orders in the book. A further one trades if it can, and does not wait.
-        max_per_trader: the most orders of one trader in the book.
+        closes_s: The time at which the market closes and cancels all resting orders, or None for never.
+        max_orders: The maximum number of orders in the book. A further order trades if it can, but does not rest.
+        max_per_trader: The maximum number of orders of one trader in the book.
     """
 
     def __init__(
@@ -275,7 +277,7 @@ class DoubleAuction:
         if wrong is not None:
             return wrong
         if order.order_id in self.book:
-            return Refusal(party=who, reason=Reason.TWICE, text=f"an order {order.order_id!r} rests already")
+            return Refusal(party=who, reason=Reason.TWICE, text=f"an order {order.order_id!r} is already in the book")
         best = self.book.best(order.side.other)
         if (full := self._full(who)) and (best is None or not order.meets(best)):
             return Refusal(party=who, reason=Reason.FULL, text=full)
@@ -284,9 +286,9 @@ class DoubleAuction:
     def _full(self, trader: str) -> str:
         """The reason why no further order of a trader may wait; empty if it may."""
         if len(self.book) >= self.max_orders:
-            return f"{self.max_orders} orders rest already"
+            return f"the book already has {self.max_orders} orders"
         if self.book.count(trader) >= self.max_per_trader:
-            return f"{self.max_per_trader} of your orders rest already"
+            return f"the book already has {self.max_per_trader} of your orders"
         return ""
 
     def _place(self, order: Order, effects: list[DoubleAuctionEffect]) -> None:
@@ -310,10 +312,10 @@ class DoubleAuction:
     def _cancel(self, cancel: Cancel) -> DoubleAuctionEffect:
         order = self.book.get(cancel.order_id)
         if order is None:
-            text = f"no order {cancel.order_id!r} rests: it is traded, cancelled or was never placed"
+            text = f"order {cancel.order_id!r} is not in the book. It was traded, cancelled or never placed"
             return Refusal(party=cancel.trader, reason=Reason.NO_SUCH_ORDER, text=text)
         if order.trader != cancel.trader:
-            text = f"order {cancel.order_id!r} is another trader's"
+            text = f"order {cancel.order_id!r} belongs to another trader"
             return Refusal(party=cancel.trader, reason=Reason.NOT_YOURS, text=text)
         return Cancelled(order=self.book.remove(cancel.order_id), why=Why.ASKED)
 

@@ -1,10 +1,10 @@
-"""The events and effects of auctions: frozen values, with amounts in whole ticks.
+"""Immutable events and effects of auctions.
 
-**Amounts are integers**: ticks, the smallest amount of money. Sums are exact, equal bids are equal, and NaN and
-infinity are impossible. `Ticks` converts prices to amounts and back.
+**Amounts are integers.** Their unit is the tick, the smallest amount of money. Sums and comparisons are therefore
+exact, and NaN and infinity cannot occur. `Ticks` converts between prices and amounts.
 
-**Auctions are written as sales**, in which the highest bid wins; `Side.LOWEST` makes each of them a procurement, in
-which the lowest does. Everything else is the same.
+**Auctions are described as sales**, in which the highest bid wins. `Side.LOWEST` turns any of them into a procurement,
+in which the lowest bid wins. Everything else stays the same.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from .._validation import check_key, count, plain, settle_whole, shown, whole
 from ..errors import ConfigurationError, Refused
 
 _COMMA = re.compile(r"-?[0-9]+,[0-9]{1,2}", re.ASCII)
-"""A price with a comma that separates no thousands."""
+"""Matches a price with a decimal comma."""
 MAX_AMOUNT = 2**63 - 1
-"""The largest amount, price or quantity: an int64's."""
+"""The largest amount, price or quantity, which is the maximum of an int64."""
 MAX_BIDDERS = 10_000
-"""The default for the number of bidders in an auction."""
+"""The default limit on the number of bidders in an auction."""
 
 
 class Side(Enum):
@@ -49,7 +49,7 @@ class Pricing(Enum):
     FIRST = "first"
     """The winner's own bid."""
     SECOND = "second"
-    """The second best bid, or the reserve. The true value is then the best bid (Vickrey 1961)."""
+    """The second-best bid, or the reserve. Bidding one's true value is then optimal (Vickrey 1961)."""
 
 
 class Reason(StrEnum):
@@ -163,7 +163,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """Effect of an open auction: the best bid so far, the least next bid, and the present end."""
+    """Effect of an open auction: the best bid so far, the minimum next bid, and the current closing time."""
 
     bidder: str
     amount: int
@@ -180,7 +180,7 @@ class Asking:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RevealNow:
-    """Effect: no more commitments are taken. The named bidders must reveal their bids until `until_s`."""
+    """Effect: commitments are closed. The named bidders must reveal their bids by `until_s`."""
 
     bidders: tuple[str, ...]
     until_s: float
@@ -188,14 +188,14 @@ class RevealNow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """The last effect: the result of an auction.
+    """The final effect, which is the result of an auction.
 
     Attributes:
-        winner: None if no bid reached the reserve.
-        price: the price that the winner pays (in a procurement: is paid), in ticks.
-        ranking: the bids that reached the reserve, best first; of equal bids the earlier first. The next one may
-            replace a winner that fails.
-        forfeits: the bidders that committed and did not reveal.
+        winner: The winning bidder, or None if no bid reached the reserve.
+        price: The price in ticks that the winner pays, or is paid in a procurement.
+        ranking: The bids that reached the reserve, best first. Ties go to the earlier bid. The runner-up can replace a
+            winner that fails.
+        forfeits: The bidders that committed and did not reveal.
     """
 
     winner: str | None
@@ -241,7 +241,7 @@ def checked(what: str, amount: object, *, least: int = 0, of: str = "ticks") -> 
     meant = whole(amount)
     wrong = wrong_amount(what, amount if meant is None else meant, least=least, what=what, of=of)
     if wrong is not None or meant is None:
-        raise ConfigurationError(wrong.text if wrong is not None else f"{what}={shown(amount)} is no amount")
+        raise ConfigurationError(wrong.text if wrong is not None else f"{what}={shown(amount)} is not a valid amount")
     return meant
 
 
@@ -268,7 +268,7 @@ class Ticks:
             ticks = value / self.size
         except Overflow:
             ticks = Decimal("Infinity")
-        if not 0 <= ticks <= MAX_AMOUNT:  # to write out the digits of 1e300000 would take seconds
+        if not 0 <= ticks <= MAX_AMOUNT:  # expanding a number such as 1e300000 would take seconds
             raise ConfigurationError(f"{value} is not from 0 to {MAX_AMOUNT} ticks of {self.size}")
         amount = int(ticks)
         if amount * self.size != value:

@@ -1,8 +1,13 @@
-"""The English auction: open bids, each better than the one before, until no better one comes. Pure.
+"""The English and the Dutch auction, in which bids are open. Pure.
 
-Invariants: the standing bid only gets better, by an increment at least; the winner pays its own bid; a bidder can't
-outbid itself. The auction closes when no bid has come for `quiet_s`, so a bid at the last moment has no advantage, and
-at `closes_s` at the latest. As a procurement (`Side.LOWEST`) it is the reverse auction: bids go down.
+**English auction.** Each bid must improve the standing bid by at least the increment, and a bidder cannot outbid
+itself. The winner pays its own bid. The auction closes after `quiet_s` without a bid, so a last-moment bid has no
+advantage, and at `closes_s` at the latest. With `Side.LOWEST` it is a reverse auction, in which bids go down.
+
+**Dutch auction.** The price falls by one step per interval (in a procurement, it rises) until it reaches the reserve.
+It stays there for one interval, and then the auction ends without a winner. The first bid that reaches the price wins,
+and pays the current price even if it offered more. Intervals are counted instead of computed from the time, because a
+deadline that is computed and compared in floats could fire twice.
 """
 
 from __future__ import annotations
@@ -33,15 +38,15 @@ MAX_BEATS = 1_000_000
 
 
 class DutchAuction:
-    """An auction of one lot with a falling price.
+    """An auction of one lot in which the price falls until a bidder accepts it.
 
     Args:
-        opens_s: the start.
-        opening: the first price, in ticks: above all expected bids (in a procurement: below them).
-        reserve: the last price.
-        step: the change of the price at each beat, in ticks.
-        every_s: the time between two beats, seconds.
-        side: whether it is a sale or a procurement.
+        opens_s: The start time.
+        opening: The first price in ticks. It should be above all expected bids, or below them in a procurement.
+        reserve: The last price.
+        step: The size of each price change in ticks.
+        every_s: The time between price changes.
+        side: Whether the auction is a sale or a procurement.
     """
 
     def __init__(
@@ -60,9 +65,11 @@ class DutchAuction:
         opening = checked("opening", opening)
         step = checked("step", step, least=1)
         if not isfinite(number("every_s", every_s)) or every_s <= 0:
-            raise ConfigurationError(f"every_s={every_s}: seconds above 0")
+            raise ConfigurationError(f"every_s={every_s} is invalid. Use seconds above 0")
         if not side.reaches(opening, reserve):
-            raise ConfigurationError(f"the price can't go from {opening} to a reserve of {reserve}: exchange them")
+            raise ConfigurationError(
+                f"the price cannot move from {opening} to a reserve of {reserve}. Swap the two values"
+            )
         self.side = side
         self.opening = opening
         self.reserve = reserve
@@ -73,7 +80,9 @@ class DutchAuction:
         self._last = -(-abs(opening - reserve) // step)
         self._beat = -1
         if self._last > MAX_BEATS:
-            raise ConfigurationError(f"{self._last} steps to the reserve; at most {MAX_BEATS}: take a larger step")
+            raise ConfigurationError(
+                f"the reserve is {self._last} steps away, but at most {MAX_BEATS} are allowed. Use a larger step"
+            )
 
     @property
     def price(self) -> int:
@@ -115,7 +124,7 @@ class DutchAuction:
     def _bid(self, bid: Bid) -> AuctionEffect:
         who = bid.bidder
         if self.outcome is not None:
-            return Refusal(party=who, reason=Reason.TOO_LATE, text="it is over")
+            return Refusal(party=who, reason=Reason.TOO_LATE, text="the auction is closed")
         if self._beat < 0:
             return Refusal(party=who, reason=Reason.TOO_EARLY, text=f"the clock starts at {self.opens_s}")
         wrong = wrong_amount(who, bid.amount)
@@ -128,17 +137,17 @@ class DutchAuction:
 
 
 class EnglishAuction:
-    """An auction of one lot with open bids.
+    """An auction of one lot with open bids, each of which must improve on the previous bid.
 
     Args:
-        opens_s: the start.
-        closes_s: the latest end.
-        quiet_s: the auction ends after this time without a valid bid; None: only at `closes_s`.
-        opening: the least first bid, in ticks.
-        increment: the least improvement of the standing bid.
-        side: whether the highest or the lowest bid wins.
-        reserve: the worst amount that can win; None: the opening price.
-        max_bidders: the most bidders.
+        opens_s: The start time.
+        closes_s: The latest closing time.
+        quiet_s: The auction closes after this long without a valid bid. With None, it closes only at `closes_s`.
+        opening: The minimum first bid in ticks.
+        increment: The minimum improvement over the standing bid.
+        side: Whether the highest or the lowest bid wins.
+        reserve: The worst amount that can win. The default is the opening price.
+        max_bidders: The maximum number of bidders.
     """
 
     def __init__(
@@ -158,7 +167,7 @@ class EnglishAuction:
         opening = checked("opening", opening)
         increment = checked("increment", increment, least=1)
         if quiet_s is not None and not 0 < number("quiet_s", quiet_s) < inf:
-            raise ConfigurationError(f"quiet_s={quiet_s}: seconds above 0, or None")
+            raise ConfigurationError(f"quiet_s={quiet_s} is invalid. Use seconds above 0, or None")
         self.side = side
         self.opening = opening
         self.increment = increment
@@ -174,7 +183,7 @@ class EnglishAuction:
 
     @property
     def least(self) -> int:
-        """The least next bid."""
+        """The minimum next bid."""
         if self.standing is None:
             return self.opening
         return self.standing.amount + self.side.sign * self.increment
@@ -212,7 +221,7 @@ class EnglishAuction:
         if not self.side.reaches(bid.amount, self.least):
             return Refusal(party=who, reason=Reason.TOO_LITTLE, text=f"{bid.amount}: the next bid is {self.least}")
         if who not in self._best and len(self._best) >= self.max_bidders:
-            return Refusal(party=who, reason=Reason.FULL, text=f"{self.max_bidders} take part already")
+            return Refusal(party=who, reason=Reason.FULL, text=f"the auction already has {self.max_bidders} bidders")
         self._best[who] = bid.amount
         self.standing = bid
         self.closes_s = self._until(now)

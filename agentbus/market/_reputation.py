@@ -1,11 +1,11 @@
-"""Reputation by EigenTrust: how far each agent can be trusted, from all ratings. Pure.
+"""EigenTrust reputation, which computes from all ratings how far each agent can be trusted. Pure.
 
 A rater's opinion of another agent is the sum of its ratings, with less weight for old ones, and never below 0. The
-opinions of one rater add up to 1, so more ratings give no more influence. Trust is the opinion of trusted agents: the
-left principal eigenvector of the opinions, mixed with a share `alpha` for the pre-trusted agents. This share limits a
-group of liars that praise one another. A rater without opinions has those of the pre-trusted agents.
+opinions of one rater add up to 1, so more ratings give no more influence. Trust is the left principal eigenvector of
+the opinion matrix, mixed with a share `alpha` for the pre-trusted agents. This share limits the influence of liars that
+praise one another. A rater without opinions is treated as trusting the pre-trusted agents.
 
-Invariants: trust is never negative and adds up to 1; an agent's rating of itself does not count.
+Invariants: trust is never negative, and adds up to 1. An agent's rating of itself does not count.
 
 Source: S. D. Kamvar, M. T. Schlosser, H. Garcia-Molina, The EigenTrust algorithm for reputation management in P2P
 networks, WWW 2003: sections 4.1 to 4.5. It is the personalised PageRank of the graph of opinions.
@@ -58,18 +58,22 @@ class ReputationConfig:
         settle_numbers(self)
         object.__setattr__(self, "pretrusted", frozenset(names(self.pretrusted)))
         if not self.pretrusted:
-            raise ConfigurationError("EigenTrust needs somebody to begin with: name at least one pre-trusted agent")
+            raise ConfigurationError("EigenTrust needs a starting point. Name at least one pre-trusted agent")
         if not MIN_ALPHA <= self.alpha < 1.0:
-            raise ConfigurationError(f"alpha={self.alpha}: at least {MIN_ALPHA} and below 1, 0.5 as a rule")
+            raise ConfigurationError(
+                f"alpha={self.alpha} is out of range. Use at least {MIN_ALPHA} and below 1, usually 0.5"
+            )
         if not self.half_life_s > 0.0:
-            raise ConfigurationError(f"half_life_s={self.half_life_s}: seconds above 0, or infinity")
+            raise ConfigurationError(f"half_life_s={self.half_life_s} is invalid. Use seconds above 0, or infinity")
         if not 1e-15 <= self.tolerance < 1.0:
-            raise ConfigurationError(f"tolerance={self.tolerance}: 1e-15 to 1")
+            raise ConfigurationError(f"tolerance={self.tolerance} is out of range. Use 1e-15 to 1")
 
     @property
     def iterations(self) -> int:
-        """The number of iterations that is always enough: each leaves ``1 - alpha`` of the distance, which is 2 at
-        most, so ``log(tolerance / 2) / log(1 - alpha)``."""
+        """The number of iterations that always suffices, which is ``log(tolerance / 2) / log(1 - alpha)``.
+
+        The error starts at 2 or less, and each iteration multiplies it by ``1 - alpha``.
+        """
         return ceil(log(self.tolerance / 2.0) / log1p(-self.alpha))
 
 
@@ -89,7 +93,7 @@ class Reputation:
         self._count = 0
 
     def meet(self, agents: Iterable[str]) -> None:
-        """Lists agents without ratings. They have no trust."""
+        """Add agents that have no ratings yet. Their trust is 0."""
         for agent in agents:
             self._admit(agent)
 
@@ -110,7 +114,9 @@ class Reputation:
         """
         satisfaction = number("satisfaction", satisfaction)
         if not -1.0 <= satisfaction <= 1.0:
-            raise ConfigurationError(f"a satisfaction of {satisfaction}: from -1 (failed) to 1 (well done)")
+            raise ConfigurationError(
+                f"a satisfaction of {satisfaction} is out of range. Use -1 (failed) to 1 (well done)"
+            )
         if rater == rated:
             return False
         self._admit(rater)
@@ -119,7 +125,9 @@ class Reputation:
         opinion = row.get(rated)
         if opinion is None:
             if self._count >= MAX_OPINIONS:
-                raise ConfigurationError(f"{MAX_OPINIONS} opinions are kept already: forget some agents")
+                raise ConfigurationError(
+                    f"the limit of {MAX_OPINIONS} opinions is reached. Call forget() for some agents"
+                )
             self._count += 1
             opinion = row[rated] = _Opinion(0.0, now)
         opinion.balance = self._decayed(opinion, now) + satisfaction
@@ -135,7 +143,7 @@ class Reputation:
             self._agents.pop(agent, None)
 
     def opinions(self, rater: str, now: float) -> Mapping[str, float]:
-        """A rater's opinions of others, above 0, adding up to 1; empty: it has none."""
+        """Return a rater's positive opinions of others, which add up to 1. The result is empty if it has none."""
         row = self._opinions.get(rater, {})
         positive: dict[str, float] = {}
         for rated, opinion in list(row.items()):
@@ -149,10 +157,10 @@ class Reputation:
         return {rated: balance / total for rated, balance in positive.items()}
 
     def trust(self, now: float) -> Mapping[str, float]:
-        """The trust in each known agent: shares of 1.
+        """Return the trust in each known agent. The values add up to 1.
 
-        One call reads all opinions up to `ReputationConfig.iterations` times, 48 by default. Keep the result for as
-        long as it may be old.
+        One call reads all opinions up to `ReputationConfig.iterations` times, 48 by default. Cache the result for as
+        long as a stale value is acceptable.
         """
         agents = list(self._agents)
         place = {name: at for at, name in enumerate(agents)}
@@ -192,7 +200,7 @@ class Reputation:
     def _admit(self, agent: str) -> None:
         if agent not in self._agents:
             if len(self._agents) >= MAX_AGENTS:
-                raise ConfigurationError(f"{MAX_AGENTS} agents are known already: forget some")
+                raise ConfigurationError(f"the limit of {MAX_AGENTS} agents is reached. Call forget() for some agents")
             self._agents[agent] = None
 
 
@@ -213,7 +221,9 @@ def expected_gain(value: float, trust: Mapping[str, float], *, newcomer: float =
     """
     value, newcomer = number("value", value), number("newcomer", newcomer)
     if not 0.0 <= newcomer <= 1.0 or not 0.0 < value < inf:
-        raise ConfigurationError(f"expected_gain(value={value!r}, newcomer={newcomer!r}): above 0, and from 0 to 1")
+        raise ConfigurationError(
+            f"expected_gain(value={value!r}, newcomer={newcomer!r}): value must be above 0, and newcomer from 0 to 1"
+        )
 
     def score(offered: Offered) -> float:
         positive = sorted(held for held in trust.values() if held > 0.0)

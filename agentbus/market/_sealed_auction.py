@@ -32,17 +32,17 @@ from ._model import (
 
 
 class SealedAuction:
-    """An auction of one lot, with one bid for each bidder.
+    """An auction of one lot with one sealed bid per bidder.
 
     Args:
-        closes_s: the end of bidding; a bid at that moment is late.
-        side: whether the highest or the lowest bid wins.
-        pricing: first or second price.
-        reserve: the worst amount that can win, in ticks. A second-price procurement needs one: it is the price for a
-            single bidder.
-        invited: the only agents that may bid. The auction closes when all of them have bid or declined. None: any
-            agent.
-        max_bidders: the most bidders; a further one is refused.
+        closes_s: The end of bidding. A bid at exactly that time is too late.
+        side: Whether the highest or the lowest bid wins.
+        pricing: First or second price.
+        reserve: The worst amount that can win, in ticks. A second-price procurement needs a reserve, which is the price
+            if there is only one bidder.
+        invited: The only agents that may bid. The auction closes when all of them have bid or declined. With None, any
+            agent may bid.
+        max_bidders: The maximum number of bidders. Further bidders are refused.
     """
 
     def __init__(
@@ -139,7 +139,7 @@ def vickrey(
     invited: Collection[str] | None = None,
     max_bidders: int = MAX_BIDDERS,
 ) -> SealedAuction:
-    """A sealed-bid auction whose winner pays the second best bid (Vickrey). The true value is the best bid."""
+    """A sealed-bid auction whose winner pays the second-best bid. Bidding one's true value is optimal."""
     return SealedAuction(
         closes_s=closes_s,
         side=side,
@@ -151,7 +151,7 @@ def vickrey(
 
 
 second_price = vickrey
-"""Its first name, which the award rule `agentbus.second_price` has, too."""
+"""An alias of `vickrey`, with the same name as the award rule `agentbus.second_price`."""
 
 
 def settle(bids: Mapping[str, int], side: Side, pricing: Pricing, reserve: int | None) -> Outcome:
@@ -159,7 +159,7 @@ def settle(bids: Mapping[str, int], side: Side, pricing: Pricing, reserve: int |
     valid = [name for name, amount in bids.items() if reserve is None or side.reaches(amount, reserve)]
     if not valid:
         return Outcome(winner=None, price=None)
-    order = sorted(valid, key=lambda name: side.sign * bids[name], reverse=True)  # a sort keeps the order of equals
+    order = sorted(valid, key=lambda name: side.sign * bids[name], reverse=True)  # the sort is stable
     price = bids[order[0]]
     if pricing is Pricing.SECOND:
         floor = reserve if reserve is not None else 0
@@ -174,7 +174,8 @@ def check_terms(side: Side, pricing: Pricing, reserve: int | None, **times_s: fl
         reserve = checked("reserve", reserve)
     elif pricing is Pricing.SECOND and side is Side.LOWEST:
         raise ConfigurationError(
-            "a second-price procurement without a reserve has no price for a lone bidder: give the most you would pay"
+            "a second-price procurement without a reserve has no price for a lone bidder. Set reserve to the "
+            "most you would pay"
         )
     times = [number(name, time_s) for name, time_s in times_s.items()]
     if not all(map(isfinite, times)) or times != sorted(times):
@@ -184,7 +185,7 @@ def check_terms(side: Side, pricing: Pricing, reserve: int | None, **times_s: fl
 
 
 def misplaced(event: object, known: str) -> Refusal:
-    """The refusal of an event that this kind of auction does not take; `known`: those that it takes."""
+    """Refuse an event that this kind of auction does not accept. `known` names the accepted events."""
     party = getattr(event, "bidder", "") or getattr(event, "trader", "")
-    text = f"no {type(event).__name__} in this kind of auction: it takes {known}"
+    text = f"this kind of auction does not accept {type(event).__name__}. It takes {known}"
     return Refusal(party=party, reason=Reason.WRONG_EVENT, text=text)

@@ -1,8 +1,8 @@
-"""Agreements: from a demand by offers and usage to its payment or dispute. Pure.
+"""Agreements, which lead from a demand through offers and usage to a payment or a dispute. Pure.
 
-Buyer, provider and arbiter each keep an `Agreement`. They pass it the messages that they receive and their own
-decisions, and carry out their `Instruct` effects on an escrow ledger. The ids of the transactions follow from the
-demand's, so a transaction that is repeated after a restart is done once.
+The buyer, the provider and the arbiter each keep an `Agreement`. They pass it the messages that they receive and their
+own decisions, and carry out its `Instruct` effects on an escrow ledger. Transaction ids are derived from the demand's
+id, so a transaction that is repeated after a restart is executed only once.
 
 ::
 
@@ -10,8 +10,8 @@ demand's, so a transaction that is repeated after a restart is done once.
         |          |          |        `---> disputed -> resolved
         `----------+----------'-> expired
 
-Invariants: one offer is accepted; no more is paid than was agreed, and no more than was used; money that is not paid
-goes back to the buyer; each state is left once.
+Invariants: only one offer is accepted. The payment never exceeds what was agreed or what was used. Money that is not
+paid returns to the buyer. Each state is left only once.
 """
 
 from __future__ import annotations
@@ -52,20 +52,20 @@ dispute."""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Demand:
-    """A buyer's demand and its terms. Times are seconds since 1970.
+    """A buyer's demand and its terms. Times are Unix times in seconds.
 
     Attributes:
-        id: ``[A-Za-z0-9_-]{1,100}``, chosen by the buyer.
-        buyer: the buyer's agent.
-        account: the buyer's account.
-        work: a description of the work; any text.
-        units: the most units that can be used.
-        price: the highest price of one unit, in ticks.
-        made_s: the time of the demand.
-        offers_until_s: the end of offers.
-        work_until_s: the deadline for the report of usage.
-        settle_until_s: the deadline for payment or dispute.
-        arbiter: the agent that decides a dispute; empty: disputes are impossible.
+        id: An id that the buyer chooses, which must match ``[A-Za-z0-9_-]{1,100}``.
+        buyer: The buyer's agent.
+        account: The buyer's account.
+        work: A free-text description of the work.
+        units: The maximum number of units that may be used.
+        price: The highest price of one unit, in ticks.
+        made_s: The time of the demand.
+        offers_until_s: The deadline for offers.
+        work_until_s: The deadline for the usage report.
+        settle_until_s: The deadline for payment or dispute.
+        arbiter: The agent that decides a dispute. If it is empty, disputes are impossible.
     """
 
     id: str
@@ -182,10 +182,10 @@ S = AgreementState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Instruct:
-    """Effect: agent `by` calls ``escrow.do(transaction, command)``.
+    """Effect: the agent `by` must call ``escrow.do(transaction, command)``.
 
     Attributes:
-        not_before_s: before this time the ledger may refuse it; seconds since 1970.
+        not_before_s: The Unix time before which the ledger may refuse the command.
     """
 
     by: str
@@ -243,11 +243,11 @@ class Agreement:
 
     @property
     def escrow(self) -> int:
-        """The amount of the hold, in ticks: the accepted price of all units; 0 before."""
+        """The amount of the hold in ticks, which is the accepted price of all units. It is 0 before acceptance."""
         return 0 if self.accepted is None else self.demand.units * self.accepted.price
 
     def ranking(self) -> list[Offer]:
-        """The offers, lowest price first; of equal prices the earlier first."""
+        """Return the offers, lowest price first. Ties go to the earlier offer."""
         return sorted(self.offers.values(), key=lambda offer: offer.price)
 
     def next_deadline(self) -> float | None:
@@ -271,7 +271,10 @@ class Agreement:
             return effects
         party = event.provider if isinstance(event, Offer | Usage) else self.demand.buyer
         if event.demand != self.demand.id:
-            return [*effects, Refusal(party=party, reason=Reason.WRONG_EVENT, text=f"of demand {event.demand!r}")]
+            return [
+                *effects,
+                Refusal(party=party, reason=Reason.WRONG_EVENT, text=f"the event belongs to demand {event.demand!r}"),
+            ]
         match event:
             case Offer():
                 return effects + self._offer(event)
@@ -309,7 +312,7 @@ class Agreement:
     def _accept(self, acceptance: Acceptance) -> list[AgreementEffect]:
         offer = self.offers.get(acceptance.provider)
         if self.accepted is not None or self.state is not S.OFFERED:
-            return [self._late(self.demand.buyer, "nothing is to be accepted")]
+            return [self._late(self.demand.buyer, "no offer can be accepted")]
         if offer is None:
             text = f"{acceptance.provider!r} has not offered"
             return [Refusal(party=self.demand.buyer, reason=Reason.NOT_INVITED, text=text)]
@@ -325,22 +328,22 @@ class Agreement:
 
     def _escrowed(self, escrowed: Escrowed, now: float) -> list[AgreementEffect]:
         if self.accepted is None or self.state is not S.OFFERED:
-            return [self._late(self.demand.buyer, "nothing is to be set aside")]
+            return [self._late(self.demand.buyer, "no hold is expected")]
         if escrowed.hold != self.hold:
             text = f"hold {escrowed.hold!r} is not this demand's, {self.hold!r}"
             return [Refusal(party=self.demand.buyer, reason=Reason.NO_SUCH_HOLD, text=text)]
         self._escrowed_s = now
         return [self._to(S.AGREED)]
 
-    # -- after it --------------------------------------------------------------------------------------------------
+    # -- after the work --------------------------------------------------------------------------------------------
 
     def _use(self, usage: Usage, now: float) -> list[AgreementEffect]:
         if self.accepted is None or usage.provider != self.accepted.provider:
-            text = f"{usage.provider!r} is not the one that was agreed on"
+            text = f"{usage.provider!r} is not the agreed provider"
             return [Refusal(party=usage.provider, reason=Reason.NOT_YOURS, text=text)]
         on_its_way = self._unused and now < self.demand.work_until_s + HEARD_S
         if self.state is not S.AGREED and not on_its_way:
-            return [self._late(usage.provider, "no usage is to be reported")]
+            return [self._late(usage.provider, "no usage report is expected")]
         if (wrong := self._wrong_units(usage.provider, usage.units, self.demand.units)) is not None:
             return [wrong]
         self.usage = usage
@@ -362,7 +365,7 @@ class Agreement:
         if self.state is not S.USED and not unheard:
             return [self._late(contest.by, "there is nothing to dispute")]
         if not self.demand.arbiter:
-            return [Refusal(party=contest.by, reason=Reason.NO_ARBITER, text="the demand names nobody to decide")]
+            return [Refusal(party=contest.by, reason=Reason.NO_ARBITER, text="the demand names no arbiter")]
         self.contest = contest
         return [self._to(S.DISPUTED), self._dispute(contest.by)]
 
@@ -393,7 +396,7 @@ class Agreement:
             return [self._dispute(self.accepted.provider)]
         if self.state is S.USED and self.demand.arbiter:
             return self._contest(Contest(demand=self.demand.id, by=self.accepted.provider, reason="not paid in time"))
-        made_s = now if self._escrowed_s is None else self._escrowed_s  # at the latest
+        made_s = now if self._escrowed_s is None else self._escrowed_s  # an upper bound
         refund = Instruct(
             by=self.demand.buyer,
             transaction=f"{self.demand.id}-refund",
@@ -406,8 +409,6 @@ class Agreement:
     def _unused(self) -> bool:
         """Whether it has expired without a report, which other parties may have received in time."""
         return self.state is S.EXPIRED and self._escrowed_s is not None and self.usage is None
-
-    # -- inside ----------------------------------------------------------------------------------------------------
 
     def _to(self, state: AgreementState) -> Moved:
         self.state = state
@@ -425,7 +426,7 @@ class Agreement:
         return None
 
     def _late(self, party: str, text: str) -> Refusal:
-        return Refusal(party=party, reason=Reason.TOO_LATE, text=f"{text}: it is {self.state.value}")
+        return Refusal(party=party, reason=Reason.TOO_LATE, text=f"{text}, because the agreement is {self.state.value}")
 
 
 def _check(demand: Demand) -> None:
@@ -435,10 +436,11 @@ def _check(demand: Demand) -> None:
     times = (demand.made_s, demand.offers_until_s, demand.work_until_s, demand.settle_until_s)
     if not all(map(isfinite, times)) or sorted(times) != list(times):
         raise ConfigurationError(
-            f"demand {demand.id!r}: made, offers, work, settlement: each ends after the one before"
+            f"demand {demand.id!r}: made_s, offers_until_s, work_until_s and settle_until_s must be finite and in "
+            "this order"
         )
     if not is_name(demand.id) or len(demand.id) > 100:
         raise ConfigurationError(f"demand {shown(demand.id)}: give an id of 1 to 100 letters, digits, '_' and '-'")
     for name in (demand.account, demand.arbiter or demand.account):
         if not is_name(name):
-            raise ConfigurationError(f"demand {demand.id!r}: the ledger takes no {shown(name)} for a name")
+            raise ConfigurationError(f"demand {demand.id!r}: {shown(name)} is not a valid name in the ledger")

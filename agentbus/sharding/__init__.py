@@ -1,12 +1,13 @@
-"""Sharded jobs that survive the loss of workers: each shard has one holder, which commits its work in segments that
-other workers check.
+"""Sharded jobs that survive the loss of workers.
 
-* `ShardWorker`: subclass it with the work to do; see docs/guides/sharding.md
-* `ShardJob`, `ShardConfig`: the job, and its settings
-* `Journal`: a job's streams; `Journal.put` adds inputs
-* `collect`, `Outcome`: a job's results
-* `fold`, `ShardLog`: reads a shard's result log; pure
-* `Finding`: the result of checking a segment
+Each shard has one holder. The holder commits its work in segments, which other workers check.
+
+* `ShardWorker` is the agent to subclass with your work. See docs/guides/sharding.md.
+* `ShardJob` and `ShardConfig` describe the job and its settings.
+* `Journal` gives access to a job's streams. `Journal.put` adds inputs.
+* `collect` reads a job's results into an `Outcome`.
+* `fold` and `ShardLog` compute the state of a shard from its result log, without I/O.
+* `Finding` is the result of checking a segment.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The shards' messages: bytes and back. The events and requests stand here for its service."""
+"""Encodes the log entries, reports and status replies of sharded jobs, and re-exports their protobuf types."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ __all__ = [
 
 
 def encode(entry: Entry) -> bytes:
-    """A message of a shard's log, or an attestation, as bytes."""
+    """Encode a log entry or an attestation."""
     match entry:
         case Claim():
             claim = wire.ShardClaim(
@@ -50,7 +50,7 @@ def encode(entry: Entry) -> bytes:
 
 
 def decode_entry(body: bytes) -> Claim | Segment | None:
-    """A message of a shard's log; None for bytes that are none: they count for nothing."""
+    """Decode a log entry. Invalid bytes give None, and are ignored."""
     read = wire.ShardEntry()
     try:
         read.ParseFromString(body)
@@ -80,7 +80,7 @@ def decode_entry(body: bytes) -> Claim | Segment | None:
 
 
 def decode_attest(body: bytes) -> Attest | None:
-    """An attestation; None for bytes that are none."""
+    """Decode an attestation. Invalid bytes give None."""
     read = wire.ShardAttest()
     try:
         read.ParseFromString(body)
@@ -90,19 +90,16 @@ def decode_attest(body: bytes) -> Attest | None:
 
 
 def to_report(report: Report) -> ShardReport:
-    """As an event."""
     return ShardReport(
         job=report.job, agent=report.peer.name, node=report.node, epoch=report.peer.epoch, holds=report.holds
     )
 
 
 def from_report(report: ShardReport) -> Report:
-    """Of an event."""
     return Report(job=report.job, peer=PeerId(report.agent, report.epoch), node=report.node, holds=tuple(report.holds))
 
 
 def to_status(job: str, shards: list[Progress]) -> ShardStatus:
-    """As an answer."""
     status = ShardStatus(job=job)
     for one in shards:
         status.shards.add(
@@ -121,7 +118,6 @@ def to_status(job: str, shards: list[Progress]) -> ShardStatus:
 
 
 def from_status(status: ShardStatus) -> list[Progress]:
-    """Of an answer."""
     return [
         Progress(
             shard=one.shard,

@@ -1,6 +1,6 @@
-"""A job's two streams: the inputs of its shards, and their result logs with the attestations beside them.
+"""The two streams of a job. One holds the inputs, and the other holds the result logs and attestations.
 
-Subjects: ``{realm}.shard.{job}.in.{shard}``, ``{realm}.shard.{job}.out.{shard}`` and
+The subjects are ``{realm}.shard.{job}.in.{shard}``, ``{realm}.shard.{job}.out.{shard}`` and
 ``{realm}.shard.{job}.ok.{shard}.{agent}``. Each write to a log is a compare-and-set on its last message, so the server
 refuses a former holder's writes. A full stream refuses new messages, so neither inputs nor results are dropped.
 """
@@ -19,18 +19,19 @@ from ._codec import decode_attest, decode_entry, encode
 from ._model import Attest, Claim, Entry, Segment, ShardJob
 
 Reader = Callable[[int, int, Entry | None], None]
-"""Called with the shard, the message's number in the log, and the message; None if it can't be read."""
+"""Called with the shard, the sequence number, and the entry, which is None if it cannot be decoded."""
 
 
 class Journal:
-    """The streams of one job.
+    """Reads and writes the streams of one job.
 
     Args:
-        transport: the wire, connected.
-        realm: the job's realm.
-        job: the job.
-        limits: the limits of each stream; the copies come from the job. By default as `ShardConfig.limits`.
-        timeout_s: seconds that one operation may take.
+        transport: A connected transport.
+        realm: The realm of the job.
+        job: The job.
+        limits: The limits of each stream. The number of replicas comes from the job. The default is the same as for
+            `ShardConfig.limits`.
+        timeout_s: The timeout of one operation.
     """
 
     def __init__(
@@ -71,11 +72,11 @@ class Journal:
     # -- inputs ----------------------------------------------------------------------------------------------------
 
     async def put(self, shard: int, body: bytes, *, message_id: str, expected: int | None = None) -> int:
-        """Stores one input, a batch of records; returns its number.
+        """Store one input (a batch of records), and return its sequence number.
 
         Raises:
-            ConfigurationError: the job has no such shard, or the body is not bytes.
-            StorageFailed, Conflict, PayloadTooLarge: as `Transport.store`.
+            ConfigurationError: The job has no such shard, or the body is not bytes.
+            StorageFailed, Conflict, PayloadTooLarge: See `Transport.store`.
         """
         shard = count("shard", shard)
         check_bytes("body", body)
@@ -87,7 +88,7 @@ class Journal:
         return stored.sequence
 
     async def inputs(self, shard: int, after: int, limit: int) -> list[tuple[int, bytes]]:
-        """The next inputs of a shard after number `after`, at most `limit`, each with its number."""
+        """Return up to `limit` inputs of a shard after the sequence number `after`, each with its sequence number."""
         found: list[tuple[int, bytes]] = []
         while len(found) < limit:
             message = await self._transport.after(
@@ -100,23 +101,23 @@ class Journal:
         return found
 
     async def oldest_input(self) -> int:
-        """The number of the oldest input that is kept, of any shard; 0: none is."""
+        """Return the sequence number of the oldest stored input of any shard, or 0 if there is none."""
         message = await self._transport.after(self.inputs_stream, f"{self._root}.in.*", 0, timeout_s=self._timeout_s)
         return message.sequence if message else 0
 
     async def check(self) -> Mapping[int, int]:
-        """As `counts`, and raises `ConfigurationError` if there are inputs for more shards than the job has."""
+        """Like `counts`, but raise `ConfigurationError` if there are inputs for more shards than the job has."""
         counts = await self._transport.subjects(self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s)
         numbers = [int(number) for subject in counts if (number := subject.rpartition(".")[2]).isdecimal()]
         if (most := max(numbers, default=0)) >= self.job.shards:
             raise ConfigurationError(
-                f"job {self.job.name!r} has inputs for shard {most}, so it was begun with {most + 1} shards or more, "
-                f"not {self.job.shards}: use that number, or another name for the job"
+                f"job {self.job.name!r} has inputs for shard {most}, so it was started with {most + 1} shards or "
+                f"more, not {self.job.shards}. Use that number, or another name for the job"
             )
         return self._counts(counts)
 
     async def counts(self) -> Mapping[int, int]:
-        """How many inputs each shard has; without those that have none."""
+        """Return the number of inputs of each shard that has any."""
         counts = await self._transport.subjects(self.inputs_stream, f"{self._root}.in.*", timeout_s=self._timeout_s)
         return self._counts(counts)
 
@@ -126,12 +127,12 @@ class Journal:
     # -- result logs -----------------------------------------------------------------------------------------------
 
     async def append(self, shard: int, entry: Claim | Segment, *, expected: int, message_id: str) -> int:
-        """Writes to a shard's log; returns the number.
+        """Append to a shard's log, and return the sequence number.
 
         Raises:
-            Conflict: the log has newer messages: read on, or another worker holds the shard.
-            StorageFailed: not acknowledged; it may be stored.
-            PayloadTooLarge: results and checkpoint together are more than a message holds.
+            Conflict: The log has newer entries. Read them, because another worker may hold the shard.
+            StorageFailed: The write was not acknowledged. It may have been stored.
+            PayloadTooLarge: The results and the checkpoint do not fit into one message.
         """
         stored = await self._transport.store(
             f"{self._root}.out.{shard}",
@@ -152,35 +153,35 @@ class Journal:
         )
 
     async def entry(self, shard: int, sequence: int) -> Claim | Segment | None:
-        """The message of that number in a shard's log; None: there is none, or it can't be read."""
+        """Return the log entry with this sequence number, or None if it is missing or cannot be decoded."""
         message = await self._transport.after(
             self.results_stream, f"{self._root}.out.{shard}", sequence - 1, timeout_s=self._timeout_s
         )
         return decode_entry(message.body) if message is not None and message.sequence == sequence else None
 
     async def next(self, shard: int, after: int) -> tuple[int, Claim | Segment | None] | None:
-        """The first message of a shard's log with a number above `after`; None: there is none."""
+        """Return the first log entry after the sequence number `after`, or None if there is none."""
         message = await self._transport.after(
             self.results_stream, f"{self._root}.out.{shard}", after, timeout_s=self._timeout_s
         )
         return None if message is None else (message.sequence, decode_entry(message.body))
 
     async def last(self, shard: int) -> int:
-        """The number of the last message of a shard's log; 0: there is none."""
+        """Return the sequence number of the last entry of a shard's log, or 0 if the log is empty."""
         message = await self._transport.last(
             self.results_stream, f"{self._root}.out.{shard}", timeout_s=self._timeout_s
         )
         return message.sequence if message else 0
 
     async def next_attest(self, shard: int, after: int) -> tuple[int, Attest | None] | None:
-        """The first attestation about a shard with a number above `after`; None: there is none."""
+        """Return the first attestation of a shard after the sequence number `after`, or None if there is none."""
         message = await self._transport.after(
             self.results_stream, f"{self._root}.ok.{shard}.*", after, timeout_s=self._timeout_s
         )
         return None if message is None else (message.sequence, decode_attest(message.body))
 
     async def follow(self, reader: Reader) -> Consumption:
-        """Passes on every message of all logs and all attestations, from the beginning, in order."""
+        """Pass all log entries and attestations of the job to `reader`, in order from the start."""
 
         def receive(message: StoredMessage) -> None:
             kind = message.subject.split(".", 4)[3]

@@ -1,13 +1,13 @@
-"""Decides which shards a worker holds, from the workers that it sees and the shards that it has. Pure.
+"""Decides which shards a worker should hold, from the workers that it sees. Pure.
 
-Workers are ranked for each shard by weighted rendezvous hashing. So all that see the same workers agree without a
-message, and a worker that comes or goes moves only its own shards. Leases decide between workers that see different
-ones.
+Workers are ranked for each shard by weighted rendezvous hashing. Workers with the same view therefore agree without
+exchanging messages, and a worker that joins or leaves moves only its own shards. Leases decide between workers whose
+views differ.
 
-Rules: the first worker of the ranking that has capacity takes the shard. The next ones watch it, and wait longer the
-lower their rank, in case the first does not act. A holder keeps its shard until the first of the ranking has been alive
-for `settle_s` without a break, twice as long for each time that it went away lately. So a worker that flaps moves its
-shards once, not each time.
+The highest-ranked worker with spare capacity takes the shard. The next workers watch the lease in case the first does
+not act, and wait longer the lower their rank is. A holder keeps its shard until the highest-ranked worker has been
+alive for `settle_s` without interruption. That time doubles with each recent departure, so a flapping worker moves its
+shards only once.
 
 Reference: Thaler and Ravishankar, "Using name-based mappings to increase hit rates" (1998); weights as in Schindelhauer
 and Schomaker, "Weighted distributed hash tables" (2005).
@@ -25,7 +25,7 @@ from ..peers import PeerId
 from ._model import ShardConfig, ShardJob
 
 MAX_FLAPS = 5
-"""Departures that double the time to settle: 2 ** 5 = 32 times."""
+"""Maximum number of departures that double the settling time, which gives a factor of 32."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,8 +33,8 @@ class Candidate:
     """A worker that may hold shards.
 
     Attributes:
-        weight: its share of the work, where 1 is everybody's.
-        holds: how many shards it says that it holds.
+        weight: Its relative share of the work. A normal worker has 1.
+        holds: The number of shards that it reports holding.
     """
 
     peer: PeerId
@@ -44,12 +44,12 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Look:
-    """A worker's present view.
+    """A worker's current view of the job.
 
     Attributes:
-        candidates: the workers that may hold shards; this one is among them unless it is quarantined.
-        held: the shards that this worker holds.
-        holders: the holder of each shard by its log; without shards that never had one.
+        candidates: The workers that may hold shards, including this worker unless it is quarantined.
+        held: The shards that this worker holds.
+        holders: The holder of each shard according to its log. Shards that were never claimed are missing.
     """
 
     candidates: Sequence[Candidate]
@@ -77,14 +77,7 @@ Effect = Take | Drop
 
 
 class Ownership:
-    """The decisions of one worker.
-
-    Args:
-        me: the worker.
-        job: the shards.
-        config: the settings.
-        now: seconds.
-    """
+    """The state machine that decides which leases the worker `me` tries to acquire and which it releases."""
 
     def __init__(self, me: PeerId, job: ShardJob, config: ShardConfig, now: float) -> None:
         self.me = me
@@ -97,11 +90,11 @@ class Ownership:
         self._looked_s = now
 
     def next_deadline(self) -> float:
-        """When to look again."""
+        """Return the time of the next decision."""
         return self._due_s
 
     def handle(self, look: Look, now: float) -> list[Effect]:
-        """Decides which leases to try to get and which to give up, by the view at `now` seconds."""
+        """Decide which leases to acquire and which to release, given the view at time `now`."""
         self._due_s = now + self._config.decide_s
         self._notice(look, now)
         mine = next((candidate for candidate in look.candidates if candidate.peer == self.me), None)
@@ -159,18 +152,20 @@ class Ownership:
         return [Take(shard=shard, patience_s=patience_s)]
 
     def _unwant(self, shard: int) -> list[Effect]:
-        return [Drop(shard=shard, reason="others are before")] if self._wants.pop(shard, None) is not None else []
+        return (
+            [Drop(shard=shard, reason="other workers rank higher")] if self._wants.pop(shard, None) is not None else []
+        )
 
     def _drop_all(self, look: Look) -> list[Effect]:
         shards = sorted({*look.held, *self._wants})
         self._wants.clear()
-        return [Drop(shard=shard, reason="this worker may not hold any") for shard in shards]
+        return [Drop(shard=shard, reason="this worker may not hold shards") for shard in shards]
 
     # -- living workers --------------------------------------------------------------------------------------------
 
     def _notice(self, look: Look, now: float) -> None:
         if now - self._looked_s > self._config.settle_s:
-            self._since.clear()  # this worker was away itself, and has not seen the others
+            self._since.clear()  # this worker was paused, and has not observed the others
         self._looked_s = now
         there = {candidate.peer for candidate in look.candidates}
         for peer in [peer for peer in self._since if peer not in there]:
@@ -187,8 +182,7 @@ class Ownership:
 
 
 def ranking(job: str, shard: int, candidates: Sequence[Candidate]) -> list[Candidate]:
-    """The candidates, ranked for this shard. A candidate of weight w is first for the share w / (sum of all w) of all
-    shards."""
+    """Rank the candidates for a shard. A candidate of weight w ranks first for w / (sum of weights) of all shards."""
     return sorted(candidates, key=lambda one: (-_score(job, shard, one), one.peer))
 
 
@@ -198,7 +192,9 @@ def _score(job: str, shard: int, candidate: Candidate) -> float:
 
 @lru_cache(maxsize=1 << 14)
 def _drawn(job: str, shard: int, name: str) -> float:
-    """-1 / ln(u) with u from the hash of shard and name, uniform in (0, 1). The epoch is not hashed, so a restarted
-    worker is first for the same shards."""
+    """Return -1 / ln(u), where u is uniform in (0, 1) and derived from a hash of the shard and the name.
+
+    The epoch is not hashed, so a restarted worker ranks first for the same shards.
+    """
     drawn = hashlib.sha256(f"{job}/{shard}/{name}".encode()).digest()
     return -1.0 / math.log((int.from_bytes(drawn[:7]) + 0.5) / 2.0**56)

@@ -1,4 +1,4 @@
-"""A job, the messages of a shard's result log, and findings: frozen values."""
+"""Immutable values of sharding: the job and its settings, the entries of a result log, and findings."""
 
 from __future__ import annotations
 
@@ -19,26 +19,28 @@ class ShardConfig:
     """How a job's work is distributed, committed and verified.
 
     Attributes:
-        liars: f, the number of workers that may lie at once. A segment is verified when f + 1 others have attested it.
-        checked: q, the least probability that an honest worker checks a segment.
-        segment_inputs: inputs that one commit holds at most.
-        segment_bytes: bytes of results and checkpoint in one commit. A commit ends after the input that exceeds it.
-        idle_s: seconds between two looks for new input, if a holder has finished all.
-        report_s: seconds between two reports of a worker to the others.
-        decide_s: seconds between two decisions about the shards to hold.
-        patience_s: the worker of rank k waits k times so many seconds before it takes a free shard.
-        settle_s: seconds that a worker must have been alive until another gives its shard back to it; doubled for each
-            time that it went away within `flap_memory_s`, 32 times at most.
-        flap_memory_s: seconds.
-        watchers: how many ranks watch a lease that a living worker holds.
-        probation_weight: the share of work of a worker on probation, where 1 is everybody's.
-        limit: shards that one worker holds at most; 0: no limit.
-        recheck_s: seconds after which workers draw again for a segment that is not verified.
-        max_checks: checks that may wait at one worker; the oldest is dropped, and may be drawn again.
-        commit_s: seconds that one attempt to commit may take.
-        leases: the leases' settings.
-        limits: the limits of each of the job's two streams; the copies come from the job. By default nothing is dropped
-            because of its age, because a log is of no use without its beginning.
+        liars: The number f of workers that may lie at the same time. A segment is verified when f + 1 other workers
+            have attested it.
+        checked: The minimum probability q that an honest worker checks a segment.
+        segment_inputs: The maximum number of inputs in one commit.
+        segment_bytes: The bytes of results and checkpoint in one commit. A commit ends after the input that exceeds it.
+        idle_s: The interval at which an idle holder polls for new input.
+        report_s: The interval between a worker's reports to the other workers.
+        decide_s: The interval between decisions about which shards to hold.
+        patience_s: The worker of rank k waits k times this long before it takes a free shard.
+        settle_s: How long a worker must have been alive before its shards are handed back to it. The time doubles with
+            each departure within `flap_memory_s`, up to a factor of 32.
+        flap_memory_s: How long a worker's departure is remembered.
+        watchers: The number of top-ranked workers that watch a lease held by a live worker.
+        probation_weight: The relative share of work of a worker on probation. A normal worker has 1.
+        limit: The maximum number of shards per worker, or 0 for no limit.
+        recheck_s: Seconds after which workers draw again whether to check an unverified segment.
+        max_checks: The maximum number of queued checks per worker. Beyond it, the oldest is dropped and may be drawn
+            again.
+        commit_s: The timeout of one commit attempt.
+        leases: The lease settings.
+        limits: The limits of each of the job's two streams. The number of replicas comes from the job. By default
+            nothing expires, because a log is useless without its start.
     """
 
     liars: int = 1
@@ -72,23 +74,25 @@ class ShardConfig:
             self.commit_s,
         )
         if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s is a number of seconds above 0")
+            raise ConfigurationError(f"{self}: every ..._s setting must be a number of seconds above 0")
         if not 0.0 < self.checked < 1.0:
             raise ConfigurationError(f"checked={self.checked}: use a probability between 0 and 1")
         if self.liars < 0 or self.limit < 0 or min(self.segment_inputs, self.watchers, self.max_checks) < 1:
-            raise ConfigurationError(f"{self}: liars and limit are at least 0; counts at least 1")
+            raise ConfigurationError(f"{self}: liars and limit must be at least 0, and the counts at least 1")
         if not 0.0 < self.probation_weight <= 1.0:
-            raise ConfigurationError(f"probation_weight={self.probation_weight}: use above 0, at most 1")
+            raise ConfigurationError(
+                f"probation_weight={self.probation_weight} is out of range. Use a value above 0 and at most 1"
+            )
 
     def draw_probability(self, others: int) -> float:
-        """The probability with which a worker checks another's segment.
+        """Return the probability with which a worker checks another worker's segment.
 
-        Of n others up to f lie and may never check. So that at least one of the h = n - f honest ones does with
-        probability q, each has to with at least p = 1 - (1 - q)^(1/h); so that f + 1 of them do on average,
-        with (f + 1)/h. The greater of both; 1 when h < 1.
+        Of n other workers, up to f lie and may never check, which leaves h = n - f honest ones. For at least one of
+        them to check with probability q, each must check with probability 1 - (1 - q)^(1/h). For f + 1 of them to check
+        on average, each must check with probability (f + 1)/h. The result is the larger of the two, or 1 if h < 1.
 
         Args:
-            others: workers that are not the segment's author.
+            others: The number of workers other than the segment's author.
         """
         honest = others - self.liars
         if honest < 1:
@@ -97,18 +101,18 @@ class ShardConfig:
 
 
 def local() -> ShardConfig:
-    """Many processes on one machine, or in a simulation: everything a little faster."""
+    """Return faster settings for processes on one machine, or for a simulation."""
     return ShardConfig(report_s=0.5, decide_s=0.1, patience_s=0.5, settle_s=3.0, idle_s=0.05, recheck_s=1.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShardJob:
-    """A job with a fixed number of shards, whatever the number of workers.
+    """A job with a fixed number of shards, which is independent of the number of workers.
 
     Attributes:
-        name: the job's, ``[A-Za-z0-9_-]+``.
-        shards: how many; numbered from 0.
-        replicas: copies of its streams and leases in a cluster.
+        name: The name of the job, which must match ``[A-Za-z0-9_-]+``.
+        shards: The number of shards. They are numbered from 0.
+        replicas: The number of copies of the job's streams and leases in a cluster.
     """
 
     name: str
@@ -124,7 +128,7 @@ class ShardJob:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """The first message of a new holder. Segments of its log after number `rewind_to` are void."""
+    """The first log entry of a new holder. It voids the segments after the sequence number `rewind_to`."""
 
     holder: PeerId
     node: str
@@ -134,15 +138,15 @@ class Claim:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Segment:
-    """One commit: the results of some inputs.
+    """One commit, which holds the results of several inputs.
 
     Attributes:
-        token: the holder's fencing token.
-        previous: the log's number of the segment before; 0: the beginning.
-        inputs: stream numbers, ascending.
-        results: one for each input.
-        digest: SHA-256 of the snapshot.
-        checkpoint: the snapshot of the state after it.
+        token: The holder's fencing token.
+        previous: The sequence number of the previous segment, or 0 for the first segment.
+        inputs: The sequence numbers of the inputs, in ascending order.
+        results: One result for each input.
+        digest: The SHA-256 of `checkpoint`.
+        checkpoint: The snapshot of the state after this segment.
     """
 
     token: int
@@ -165,7 +169,7 @@ Entry = Claim | Segment | Attest
 
 
 class Finding(Enum):
-    """The result of checking a segment."""
+    """The result of checking whether a segment is wrong. `CONFIRMED` means wrong, and `DENIED` means correct."""
 
     CONFIRMED = "confirmed"
     DENIED = "denied"
@@ -187,11 +191,11 @@ class Progress:
     """The progress of one shard, as one worker knows it.
 
     Attributes:
-        holder: by the log; None before the first claim.
-        position: stream number of the last committed input; 0 for none.
-        committed, verified: inputs, all and those in verified segments.
-        void_segments: segments that were made void.
-        backlog: inputs that wait.
+        holder: The holder according to the log, or None before the first claim.
+        position: The sequence number of the last committed input, or 0.
+        committed, verified: The number of committed inputs, and how many of them are in verified segments.
+        void_segments: The number of voided segments.
+        backlog: The number of waiting inputs.
     """
 
     shard: int
@@ -216,7 +220,7 @@ def evidence_of(job: str, shard: int, sequence: int) -> str:
 
 
 def parse_evidence(evidence: str) -> tuple[str, int, int] | None:
-    """Job, shard and sequence; None for anything else."""
+    """Parse evidence into job, shard and sequence number. Return None if it has another form."""
     parts = evidence.split("/")
     if len(parts) != 3 or not all(part.isascii() and part.isdigit() for part in parts[1:]):
         return None

@@ -1,14 +1,14 @@
-"""The work on one shard: claim, restore, process, commit, until another worker takes over.
+"""Processes one shard until another worker takes over, and recomputes segments in order to check them.
 
-1. **Claim.** The worker has the shard's lease, and writes a claim with its token to the log. From then on no segment of
-   a former holder counts, even if that one has not noticed that it lost the lease.
-2. **Restore.** Each segment ends with a checkpoint. The worker continues from the last one that counts. If others have
-   found a segment to be wrong, the claim names the last right one before it, and the work is repeated from there.
-3. **Process and commit.** A segment has some inputs, their results and the next checkpoint, in one message. So an input
-   is committed with its result, or not at all.
+1. **Claim.** The worker holds the shard's lease, and writes a claim with its token to the log. From then on, no
+   segment of a former holder counts, even if that holder has not noticed that it lost the lease.
+2. **Restore.** Each segment ends with a checkpoint, and the worker continues from the last valid one. If a segment
+   was found to be wrong, the claim names the last correct segment before it, and the work is repeated from there.
+3. **Process and commit.** A segment holds inputs, their results and the next checkpoint in one message, so an input
+   is committed together with its result or not at all.
 
-Invariants: nothing is written but by compare-and-set on the last message that was read; a `Conflict` with a newer claim
-ends it at once; the state in memory is always that of the last live segment of the log.
+Invariants: every write is a compare-and-set on the last entry that was read. A `Conflict` with a newer claim ends the
+processing at once. The state in memory always matches the last live segment of the log.
 """
 
 from __future__ import annotations
@@ -50,26 +50,23 @@ class Work(Protocol[S]):
 
 
 class Recomputation(Generic[S]):
-    """Checks segments by processing them again.
-
-    Args:
-        work: the user's work.
-        journal: the job's streams.
-    """
+    """Checks a segment by processing its inputs again with the user's `work`."""
 
     def __init__(self, work: Work[S], journal: Journal) -> None:
         self._work = work
         self._journal = journal
 
     async def judge(self, shard: int, sequence: int) -> Finding:
-        """Whether segment number `sequence` is wrong: `CONFIRMED` if its inputs are not the next ones, or if processing
-        them from the checkpoint before gives another result, digest or checkpoint. `UNKNOWN` if a message is gone, or
-        the checkpoint before can't be used.
+        """Check whether the segment with this sequence number is wrong.
+
+        The result is `CONFIRMED` if the segment skipped inputs, or if processing them from the previous checkpoint
+        gives another result, digest or checkpoint. It is `UNKNOWN` if a message is gone, or if the previous checkpoint
+        is unusable.
 
         Raises:
-            StorageFailed, NotConnected: the streams did not answer.
+            StorageFailed, NotConnected: The streams did not respond.
         """
-        # Step 1: where did the segment begin?
+        # Step 1: find where the segment started.
         segment = await self._journal.entry(shard, sequence)
         if not isinstance(segment, Segment):
             return Finding.UNKNOWN
@@ -80,8 +77,7 @@ class Recomputation(Generic[S]):
                 return Finding.UNKNOWN
             after = before.inputs[-1]
 
-        # Step 2: did it take the next inputs, without leaving one out? If the stream has dropped some of them since,
-        # nobody can say.
+        # Step 2: check that it skipped no input. If the stream has dropped some inputs since, this is unknown.
         inputs = await self._journal.inputs(shard, after, len(segment.inputs))
         if tuple(number for number, _ in inputs) != segment.inputs:
             kept = await self._journal.oldest_input()
@@ -89,8 +85,8 @@ class Recomputation(Generic[S]):
         if len(segment.results) != len(inputs):
             return Finding.CONFIRMED
 
-        # Step 3: does the work give the same results? An exception is no proof: the checkpoint may be a wrong one, by
-        # the author of the segment before.
+        # Step 3: compare the results. An exception proves nothing, because the author of the previous segment may have
+        # written a bad checkpoint.
         try:
             state = self._work.restore(before.checkpoint) if before else self._work.begin(shard)
             return await self._compare(segment, state, [body for _, body in inputs])
@@ -112,28 +108,28 @@ CONFLICT_S = 0.01
 
 
 class Fenced(AgentBusError):
-    """This worker must drop the shard: another has claimed it with a later token, or this one is quarantined."""
+    """This worker must drop the shard, because it is quarantined or another worker has a later claim."""
 
 
 class Holding(Generic[S]):
-    """The holding of one shard.
+    """Claims one shard, and commits its segments for as long as this worker holds the lease.
 
     Args:
-        shard: the shard's number.
-        token: the lease's token.
-        me, node: this worker and its node.
-        work: the user's work.
-        log: the shard's log, which other tasks read, too.
-        journal: the streams.
-        config: the settings.
-        run_id: a unique id of this holding, because two writes with one message id would count as one.
-        allowed: whether this worker may hold shards, that is, is not quarantined.
-        rewind: returns the number of the segment to rewind to; None if there is no need.
-        unreadable: called with the number of a segment whose checkpoint can't be used.
-        logger: for errors.
+        shard: The number of the shard.
+        token: The fencing token of the lease.
+        me, node: This worker and its node.
+        work: The user's work.
+        log: The shard's log, which other tasks also read.
+        journal: The job's streams.
+        config: The job's settings.
+        run_id: A unique id for this run, because two writes with one message id would be deduplicated.
+        allowed: Returns whether this worker may hold shards, which it may not in quarantine.
+        rewind: Returns the sequence number of the segment to rewind to, or None if no rewind is needed.
+        unreadable: Called with the sequence number of a segment whose checkpoint is unusable.
+        logger: Receives the errors.
 
     Attributes:
-        replayed: committed inputs that this holder has made void, to process them again.
+        replayed: The number of committed inputs that this holder has voided in order to process them again.
     """
 
     def __init__(
@@ -167,7 +163,7 @@ class Holding(Generic[S]):
         self._rewind = rewind
         self._unreadable = unreadable
         self._logger = logger.bind(shard=shard, token=token)
-        self._at = 0  # the number of the log's last message when the state in memory was its outcome
+        self._at = 0  # the last log entry that the state in memory reflects
         self._tries = 0
 
     async def run(self) -> None:
@@ -176,7 +172,7 @@ class Holding(Generic[S]):
             try:
                 await self._hold()
             except Conflict:
-                await asyncio.sleep(CONFLICT_S)  # then read on, and see whose the shard is
+                await asyncio.sleep(CONFLICT_S)  # then read the log to find the current holder
             except (StorageFailed, NotConnected) as error:
                 self._logger.info("shard waits for its streams", error=str(error))
                 await asyncio.sleep(self._config.leases.retry_s)
@@ -200,7 +196,7 @@ class Holding(Generic[S]):
                 self._condemn(error)
                 state = await self._take()
 
-    # -- taking ----------------------------------------------------------------------------------------------------
+    # -- claiming --------------------------------------------------------------------------------------------------
 
     async def _take(self) -> S:
         """Claims the shard, makes segments void that must not be built on, and restores the state."""
@@ -224,12 +220,14 @@ class Holding(Generic[S]):
                 if digest_of(segment.checkpoint) == segment.digest:
                     return self._work.restore(segment.checkpoint)
                 raise CheckpointInvalid(f"shard {self.shard}: segment {tip.sequence}: its checkpoint was altered")
-            except Exception as error:  # whatever bytes that are no snapshot make the user's code raise
+            except Exception as error:  # invalid bytes can make the user's code raise anything
                 self._condemn(error)
 
     def _condemn(self, error: Exception) -> None:
-        """Leaves the last segment out because its checkpoint can't be used. Raises `error` instead if the segment is
-        this worker's own, or verified."""
+        """Skip the last segment because its checkpoint is unusable.
+
+        Raise `error` instead if this worker wrote the segment, or if the segment is verified.
+        """
         tip = self._log.tip
         if tip is None or tip.author == self._me:
             raise error

@@ -1,14 +1,15 @@
-"""Reads a shard's result log from its beginning: which segments count, which are void, and how far the work is. Pure.
+"""Folds a shard's result log into its state: the live segments, the void segments, and the position. Pure.
 
-Invariants, whatever is in the log:
+These invariants hold for any log content:
 
-* The inputs of the live segments ascend: no input is counted twice.
-* A segment counts only if its token is that of the last accepted claim, and it continues the last live segment. What a
-  former holder wrote after the claim does not count, even if the broker had stored it.
-* Tokens of accepted claims never go down.
-* A claim that rewinds voids the live segments after the one that it names, and nothing else.
+* The inputs of the live segments ascend, so no input is counted twice.
+* A segment is live only if it has the token of the last accepted claim and continues the last live segment. What a
+  former holder wrote after that claim is ignored, even if the broker stored it.
+* The tokens of accepted claims never decrease.
+* A rewinding claim voids the live segments after the one that it names, and nothing else.
 
-All readers of a log get the same state. Only their trust in authors may differ (`trusted` in `verified` and `suspect`).
+All readers of a log compute the same state. Only their trust in authors may differ (see `trusted` in `verified` and
+`suspect`).
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from ._model import Attest, Claim, Entry, Segment
 
 @dataclass(slots=True, kw_only=True)
 class Link:
-    """A segment that counts, as it is kept in memory.
+    """The in-memory summary of a live segment.
 
     Attributes:
-        sequence: its number in the log.
-        previous: that of the segment before; 0: the beginning.
-        author: the worker that committed it, and its node.
-        first, last: its first and its last input.
-        inputs: how many inputs it has.
-        attested: the workers that have attested it, by name.
+        sequence: Its sequence number in the log.
+        previous: The sequence number of the previous segment, or 0 for the first segment.
+        author, node: The worker that committed it, and that worker's node.
+        first, last: The sequence numbers of its first and last input.
+        inputs: The number of its inputs.
+        attested: The workers that have attested it, by name.
     """
 
     sequence: int
@@ -58,16 +59,17 @@ def everybody(peer: PeerId) -> bool:
 
 
 class ShardLog:
-    """The state of a shard by its log.
+    """The state of a shard according to its log.
 
     Attributes:
-        claim: the last accepted one; None: nobody has held the shard.
-        links: the segments that count, in order.
-        last: the number of the last message, which the next write must expect. Attestations are not in the log.
-        void: segments that counted and were made void.
-        ignored: messages that do not count.
-        committed: inputs in the segments that count.
-        holders: the accepted claims, by token. They tell a segment's author, also if it is void.
+        claim: The last accepted claim, or None if nobody has held the shard.
+        links: The live segments, in order.
+        last: The sequence number of the last entry, which the next write must expect. Attestations are not entries of
+            the log.
+        void: The number of segments that were live and have been voided.
+        ignored: The number of ignored entries.
+        committed: The number of inputs in the live segments.
+        holders: The accepted claims by token. They identify the author of a segment, even a void one.
     """
 
     def __init__(self) -> None:
@@ -83,34 +85,34 @@ class ShardLog:
 
     @property
     def tip(self) -> Link | None:
-        """The last segment that counts."""
+        """The last live segment."""
         return self.links[-1] if self.links else None
 
     @property
     def tip_sequence(self) -> int:
-        """Its number; 0: none counts."""
+        """The sequence number of the last live segment, or 0."""
         return self.links[-1].sequence if self.links else 0
 
     @property
     def position(self) -> int:
-        """Stream number of the last committed input; 0 for none."""
+        """The sequence number of the last committed input, or 0."""
         return self.links[-1].last if self.links else 0
 
     @property
     def token(self) -> int:
-        """That of the holder; 0 for none."""
+        """The holder's fencing token, or 0."""
         return self.claim.token if self.claim else 0
 
     def link(self, sequence: int) -> Link | None:
-        """The segment of that number, if it counts."""
+        """Return the segment with this sequence number if it is live."""
         return self._by_sequence.get(sequence)
 
     def apply(self, sequence: int, entry: Entry | None) -> bool:
-        """Reads the next message, number `sequence`; None: one that can't be read. Returns whether it counts."""
+        """Apply the next entry, and return whether it was accepted. None stands for an undecodable entry."""
         if isinstance(entry, Attest):
             return self._attest(entry)
         if sequence <= self.last:
-            return False  # read before
+            return False  # already applied
         self.last = sequence
         match entry:
             case Claim():
@@ -171,26 +173,27 @@ class ShardLog:
         link.attested[attest.by.name] = attest.by
         return True
 
-    # -- judged ----------------------------------------------------------------------------------------------------
+    # -- verification ----------------------------------------------------------------------------------------------
 
     def verified(self, liars: int, trusted: Trust = everybody) -> int:
-        """How many of `links`, from the beginning, are verified without a gap."""
+        """Return how many of `links` are verified, counting from the start up to the first gap."""
         for index, link in enumerate(self.links):
             if not link.verified(liars, trusted):
                 return index
         return len(self.links)
 
     def suspect(self, condemned: Iterable[int], liars: int, trusted: Trust = everybody) -> int | None:
-        """The segment to rewind to: the last one before the first that is not verified, and is condemned or by an
-        author that is not trusted.
+        """Find the segment to rewind to, which precedes the first suspect segment.
+
+        A segment is suspect if it is unverified, and is either condemned or written by an untrusted author.
 
         Args:
-            condemned: numbers of segments that must not be built on.
-            liars: f.
-            trusted: whether a worker is trusted, as an author and as a witness.
+            condemned: The sequence numbers of segments that must not be built on.
+            liars: See `ShardConfig.liars`.
+            trusted: Returns whether a worker is trusted as an author and as a witness.
 
         Returns:
-            The segment's number; 0: the beginning; None: no need to rewind.
+            The sequence number of the segment, 0 for the start of the log, or None if no rewind is needed.
         """
         links = [link for number in condemned if (link := self._by_sequence.get(number)) is not None]
         for author, written in self._by_author.items():
@@ -201,7 +204,7 @@ class ShardLog:
 
 
 def fold(entries: Iterable[tuple[int, Entry | None]]) -> ShardLog:
-    """The state of a shard by these messages, each with its number."""
+    """Compute the state of a shard from pairs of sequence number and entry."""
     log = ShardLog()
     for sequence, entry in entries:
         log.apply(sequence, entry)

@@ -1,4 +1,4 @@
-"""The outcome of a job, read from its streams: each input's result, once."""
+"""Collects the results of a job from its streams, with exactly one result per processed input."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ class ShardOutcome:
     """The results of one shard.
 
     Attributes:
-        results: (stream number of the input, its result), in order; only of segments that count.
-        inputs: how many inputs the shard has.
-        verified: how many of `results`, from the first on, are verified.
-        void_segments: segments that were made void.
-        ignored: messages of the log that do not count, such as those of a former holder.
+        results: Pairs of an input's sequence number and its result, in order. Only live segments are included.
+        inputs: The number of inputs of the shard.
+        verified: How many of `results` are verified, counting from the first.
+        void_segments: The number of voided segments.
+        ignored: The number of ignored log entries, such as late writes of a former holder.
     """
 
     shard: int
@@ -56,18 +56,18 @@ class Outcome:
 async def collect(
     transport: Transport, job: ShardJob, *, realm: str = "default", liars: int = 1, trusted: Trust = everybody
 ) -> Outcome:
-    """Reads the results of all shards so far.
+    """Read the results that all shards have committed so far.
 
     Args:
-        transport: the wire, connected: ``ctx.transport``, ``node.transport``.
-        job: the job.
-        realm: the job's realm.
-        liars: f; a segment is verified when f + 1 others have found the same.
-        trusted: whether a worker's attestations count.
+        transport: A connected transport, such as ``ctx.transport`` or ``node.transport``.
+        job: The job.
+        realm: The realm of the job.
+        liars: A segment is verified when `liars` + 1 other workers have attested it.
+        trusted: Returns whether a worker's attestations count.
 
     Raises:
-        ConfigurationError: the job has more shards than `job` says.
-        StorageFailed: there is no such job, or no answer.
+        ConfigurationError: The stored job has more shards than `job`.
+        StorageFailed: The job does not exist, or the storage did not respond.
     """
     liars = count("liars", liars)
     journal = Journal(transport, realm, job)

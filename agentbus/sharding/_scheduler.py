@@ -1,7 +1,8 @@
-"""A worker's tasks: it decides which shards to hold, processes them, reads all logs, and checks other workers.
+"""Runs the tasks of a worker, which acquire and process shards, follow all logs, and check other workers.
 
-State machines decide (`Ownership`, `Checks`, `ShardLog`, the leases'), and this module carries their decisions out.
-`open` starts the tasks and `close` ends them. `tick` raises the error of a failed task, for the agent's supervision.
+State machines (`Ownership`, `SpotCheckQueue`, `ShardLog` and `LeaseMachine`) make the decisions, and this module
+carries them out. `open` starts the tasks, and `close` ends them. `tick` raises the error of a failed task, so that the
+agent's supervision handles it.
 """
 
 from __future__ import annotations
@@ -28,20 +29,20 @@ from ._worker_view import Fleet
 S = TypeVar("S")
 
 DEAF = 10
-"""Seconds without a tick after which supervision must have given the agent up."""
+"""Seconds without a tick after which supervision is assumed to have given up on the agent."""
 COUNT_S = 0.5
 """Seconds between two counts of all inputs."""
 
 
 class Desk(Generic[S]):
-    """The tasks of one worker.
+    """Starts and stops the processing of shards as one worker's leases come and go.
 
     Args:
-        work: the user's work.
-        ctx: the context of the agent's start.
-        job, config: the job, and its settings.
-        standing: the standings of other workers; None: all are trusted.
-        accuse: called with the authors of wrong segments.
+        work: The user's work.
+        ctx: The context of the agent's start hook.
+        job, config: The job and its settings.
+        standing: The standings of other workers, or None to trust all.
+        accuse: Called with the authors of wrong segments.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class Desk(Generic[S]):
         self._fleet = Fleet(self._me, config, lambda: ctx.peers, standing)
         self._journal = Journal(ctx.transport, ctx.realm, job, limits=config.limits, timeout_s=config.commit_s)
         self._logs = {shard: ShardLog() for shard in range(job.shards)}
-        # Segments that this worker itself has found to be no ground to build on.
+        # Segments that this worker has found to be wrong or unusable.
         self._condemned: dict[int, set[int]] = {shard: set() for shard in range(job.shards)}
         self._inspector = Inspector(work, ctx, self._journal, self._logs, self._fleet, config, accuse, self._condemn)
         self._ownership = Ownership(self._me, job, config, ctx.now() + config.report_s)
@@ -71,14 +72,14 @@ class Desk(Generic[S]):
         self._leases: Leases | None = None
         self._report_due_s = ctx.now()
         self._nudged = False
-        self._decided = False  # once: not before others had the time to tell that they are there
+        self._decided = False  # the first decision waits until the other workers have had time to report
         self._ticked_s = ctx.now()
         self._closing: asyncio.Task[None] | None = None
-        self._closed = False  # nothing is begun any more, whatever lease is granted still
+        self._closed = False  # once closed, nothing starts, even if a lease is still granted
         self._counts: dict[int, int] = {}
         self._moved_s = dict.fromkeys(range(job.shards), ctx.now())
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     async def open(self) -> None:
         """Opens the streams and the leases, and starts the tasks.
@@ -106,7 +107,7 @@ class Desk(Generic[S]):
             self._tasks.append(asyncio.get_running_loop().create_task(run(), name=f"{ctx.me}: {name}"))
 
     async def close(self) -> None:
-        """Gives the shards back, and ends."""
+        """Stop all tasks, and release the shards."""
         self._closed = True
         if self._following is not None:
             self._following.stop()
@@ -122,7 +123,7 @@ class Desk(Generic[S]):
             await self._leases.close()
 
     async def tick(self, now: float) -> None:
-        """Decides, if it is time to. Raises the error of a failed task."""
+        """Make the decisions that are due. Raise the error of a failed task."""
         self._ticked_s = now
         for task in self._tasks:
             if task.done() and not task.cancelled():
@@ -136,19 +137,21 @@ class Desk(Generic[S]):
             await self._report(now)
 
     def nudge(self) -> None:
-        """Called when a worker has changed, so that the next tick decides anew."""
+        """Make the next tick decide again, because a worker has changed."""
         self._nudged = True
 
     async def _watch(self) -> None:
-        """Ends all tasks if there are no ticks any more, because supervision has given the agent up. Its stop hook runs
-        only when its node stops, and others should have the shards before. It counts its own looks and not seconds, so
-        that a process that was stopped for a while does not end its tasks."""
+        """Close the scheduler if the ticks stop, because supervision has given up on the agent.
+
+        The agent's stop hook runs only when its node stops, and other workers should get the shards before then. This
+        counts polls instead of seconds, so that a process that was suspended for a while does not close.
+        """
         missed, seen_s = 0, self._ticked_s
         while missed < DEAF:
             await asyncio.sleep(1.0)
             missed = missed + 1 if self._ticked_s == seen_s else 0
             seen_s = self._ticked_s
-        self._ctx.log.error("shards put down: their agent was given up", shards=self.held)
+        self._ctx.log.error("shards released because supervision gave up on their agent", shards=self.held)
         self._closing = asyncio.get_running_loop().create_task(self.close(), name=f"{self._ctx.me}: close")
 
     # -- holding ---------------------------------------------------------------------------------------------------
@@ -180,7 +183,7 @@ class Desk(Generic[S]):
             match effect:
                 case Take():
                     lease.want(patience_s=effect.patience_s)
-                    if lease.token is not None:  # it was to be given back, which the store has not heard yet
+                    if lease.token is not None:  # its release has not reached the store yet
                         self._acquired(lease.key, lease.token)
                 case Drop():
                     self._put_down(effect.shard, effect.reason)
@@ -189,7 +192,7 @@ class Desk(Generic[S]):
     def _acquired(self, key: str, token: int) -> None:
         shard = _shard(key)
         ctx = self._ctx
-        if self._closed:  # it was asked for before
+        if self._closed:  # the lease was requested before closing
             if self._leases is not None:
                 self._leases.lease(key).leave()
             return
@@ -197,7 +200,7 @@ class Desk(Generic[S]):
         # The log accepts only rising tokens.
         claimed_by_me = log.claim is not None and (log.claim.token, log.claim.holder) == (token, self._me)
         if log.token >= token and not claimed_by_me:
-            token = log.token + 1  # the leases were deleted, and their revisions began anew
+            token = log.token + 1  # the leases were deleted, and their revisions restarted
         holding = Holding(
             shard,
             token,
@@ -226,11 +229,11 @@ class Desk(Generic[S]):
         held = self._holdings.pop(shard, None)
         if held is not None:
             held[1].cancel()
-            self._ctx.log.info("shard put down", shard=shard, reason=reason)
+            self._ctx.log.info("shard released", shard=shard, reason=reason)
             self._report_due_s = self._ctx.now()
 
     def _ended(self, shard: int, task: asyncio.Task[None]) -> None:
-        """A holding has ended by itself: another worker took over, or the user's code failed."""
+        """Clean up after a processor that ended because another worker took over, or the user's code failed."""
         self._put_down(shard, "ended")
         if self._leases is not None:
             self._leases.lease(_key(shard)).leave()
@@ -241,11 +244,11 @@ class Desk(Generic[S]):
             task.result()
 
     def _heard(self, task: asyncio.Task[None]) -> None:
-        """A task has ended. If no tick reads its error any more, it is logged here."""
+        """Log the error of a finished task if no tick will raise it."""
         error = None if task.cancelled() else task.exception()
         looked_at = not self._closed and any(held is task for _, held in self._holdings.values())
         if error is not None and not looked_at and not isinstance(error, Fenced | Closed):
-            self._ctx.log.error("shard work failed as it was put down", task=task.get_name(), error=repr(error))
+            self._ctx.log.error("shard work failed while it was being stopped", task=task.get_name(), error=repr(error))
 
     def _condemn(self, key: Key) -> None:
         shard, sequence = key
@@ -266,7 +269,7 @@ class Desk(Generic[S]):
         link = log.link(sequence)
         if link is not None:
             self._moved_s[shard] = self._ctx.now()
-            if link.author != self._me:  # an earlier life of its own may have lied
+            if link.author != self._me:  # an earlier epoch of this worker may have lied
                 self._inspector.seen(shard, sequence, link.author)
         elif counts:
             self._nudged = True
@@ -317,7 +320,7 @@ class Desk(Generic[S]):
             await self._ctx.publish(to_report(report), topic=f"{self._job.name}.{self._me.name}")
 
     def heard(self, report: Report, now: float) -> None:
-        """Takes a report of another worker. A new worker gets this one's report at once."""
+        """Handle another worker's report. A new worker gets this worker's report at once."""
         if report.peer.name == self._me.name:
             return
         before = self._fleet.heard(report, now)

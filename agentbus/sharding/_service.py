@@ -1,8 +1,8 @@
-"""`ShardWorker`: the agent that processes shards of a job. Subclass it with the work to do.
+"""`ShardWorker`, the agent that processes the shards of a job.
 
-It holds the shards for which it is first in the ranking, or that nobody else holds, and commits its work segment by
-segment. It checks other workers' segments by processing them again. It stops at once when another worker has claimed a
-shard.
+A worker holds the shards for which it ranks first, or that nobody else holds, and commits its work segment by segment.
+It checks the segments of other workers by processing them again. It stops work on a shard as soon as another worker has
+claimed that shard.
 """
 
 from __future__ import annotations
@@ -24,29 +24,32 @@ from ._model import Finding, Progress, ShardConfig, ShardJob, parse_evidence
 from ._scheduler import Desk
 
 TICK_S = 0.05
-"""Seconds between two looks at what there is to do."""
+"""Seconds between ticks of the scheduler."""
 
 
 class Accuse(Protocol):
-    """Takes accusations, such as `Detection.accuse`. Best effort; called again while the segment counts."""
+    """A receiver of accusations, such as `Detection.accuse`.
+
+    Calls are best effort, and repeat while the segment is live.
+    """
 
     def __call__(self, kind: str, accused: PeerId, node: str, evidence: str) -> Awaitable[None] | None: ...
 
 
 class ShardWorker(Agent):
-    """Processes shards of a job that survives the loss of workers.
+    """An agent that processes the shards of a job, which survives the loss of workers.
 
     A subclass implements `begin`, `step`, `snapshot` and `restore`. Their results must depend only on the shard's
-    inputs. A subclass with an ``__init__`` that does not call this one must set `job`.
+    inputs. A subclass whose ``__init__`` does not call this one must set `job`.
 
     Args:
-        job: the job.
-        config: the settings.
-        standing: the standings of other workers, such as the `Healer`. By default all are trusted.
-        accuse: takes accusations of wrong segments, such as `Detection.accuse`. By default they are logged.
+        job: The job.
+        config: The job's settings.
+        standing: A source of the standings of other workers, such as the `Healer`. By default all are trusted.
+        accuse: Receives accusations about wrong segments, for example `Detection.accuse`. By default they are logged.
     """
 
-    # One that goes on after a failure would keep the shards that it can't do: it starts again, or is given up.
+    # A worker that resumed after a failure would keep shards that it cannot process, so it is restarted instead.
     supervision: ClassVar[Supervision] = Supervision()
     job: ShardJob
     config: ShardConfig = ShardConfig()
@@ -67,28 +70,30 @@ class ShardWorker(Agent):
         self.standing = standing
         self.accuse = accuse
 
-    # -- the work: to be written ----------------------------------------------------------------------------------
+    # -- methods that subclasses implement -------------------------------------------------------------------------
 
     def begin(self, shard: int) -> Any:
-        """The state of a shard before its first input."""
+        """Return the state of a shard before its first input."""
         raise self._unwritten()
 
     def step(self, state: Any, batch: bytes) -> bytes:
-        """Processes one input: changes the state, and returns the result. Do not use a clock, random numbers or I/O."""
+        """Process one input by changing the state, and return the result. Do not use a clock, random numbers or I/O."""
         raise self._unwritten()
 
     def snapshot(self, state: Any) -> bytes:
-        """The state as bytes: the same bytes for the same state."""
+        """Serialize the state. Equal states must give equal bytes."""
         raise self._unwritten()
 
     def restore(self, data: bytes) -> Any:
-        """The state from a snapshot. Continuing from it must give exactly the results of continuing without it."""
+        """Rebuild the state from a snapshot. The restored state must give exactly the same results as the original."""
         raise self._unwritten()
 
     def _unwritten(self) -> NotImplementedError:
-        return NotImplementedError(f"{type(self).__name__} is a ShardWorker: write begin, step, snapshot and restore")
+        return NotImplementedError(
+            f"{type(self).__name__} is a ShardWorker, so it must implement begin, step, snapshot and restore"
+        )
 
-    # -- asked and told --------------------------------------------------------------------------------------------
+    # -- queries ---------------------------------------------------------------------------------------------------
 
     @property
     def held(self) -> tuple[int, ...]:
@@ -100,17 +105,19 @@ class ShardWorker(Agent):
         return self._desk.progress() if self._desk else []
 
     def lag_s(self) -> dict[int, float]:
-        """For each shard with waiting input: for how many seconds nothing was committed, by this worker's clock.
-        Compare these values to find slow workers; `Progress.holder` tells the holder."""
+        """Return the seconds since the last commit for each shard with waiting input, by this worker's clock.
+
+        Compare these values to find slow workers. `Progress.holder` names the holder of each shard.
+        """
         return self._desk.lag_s() if self._desk else {}
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
-        """Processes an accused segment again. Returns `CONFIRMED` if it is wrong, and the accused has committed it.
+        """Process an accused segment again. Return `CONFIRMED` if it is wrong and the accused worker committed it.
 
         Args:
-            kind: only ``"lying"`` can be reproduced.
-            accused: the accused author.
-            evidence: ``job/shard/sequence``.
+            kind: The kind of accusation. Only ``"lying"`` can be reproduced.
+            accused: The accused author.
+            evidence: The segment, as ``job/shard/sequence``.
         """
         named = parse_evidence(evidence)
         if self._desk is None or kind != LYING or named is None or named[0] != self.job.name:

@@ -1,4 +1,13 @@
-"""Checks other workers' segments: attests right ones, and accuses the authors of wrong ones."""
+"""Spot-checks the committed segments of other workers, attests correct ones, and accuses the authors of wrong ones.
+
+A worker draws at random whether to check a segment when it first sees the segment, and again every `recheck_s` while
+the segment is live and unverified. It checks a segment once, or again if the check had no result. It repeats an
+accusation every `recheck_s` until the segment is void, its author is quarantined, or others have verified it.
+
+Checks rotate between authors, so that a busy author does not hide the others. For each author, they alternate between
+the newest segment, so that a lie is found soon, and the oldest, so that the verified prefix grows. An author that was
+already found to be wrong comes last.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +27,7 @@ from ._result_log import Link, ShardLog
 from ._worker_view import Fleet
 
 Key = tuple[int, int]
-"""Shard, and number of a segment in its log."""
+"""A shard, and the sequence number of a segment in its log."""
 
 
 @dataclass(slots=True)
@@ -31,18 +40,13 @@ class Pending:
 
 
 class Checks:
-    """The checks of one worker.
-
-    Args:
-        config: the settings.
-        draw: returns a random number, uniform in [0, 1).
-    """
+    """Chooses the segments to check, and their order. It does no I/O. `draw` returns a uniform number in [0, 1)."""
 
     def __init__(self, config: ShardConfig, draw: Callable[[], float]) -> None:
         self._config = config
         self._draw = draw
         self._pending: dict[Key, Pending] = {}
-        self._queues: dict[PeerId, dict[Key, None]] = {}  # whose turn is next comes first
+        self._queues: dict[PeerId, dict[Key, None]] = {}  # the next author comes first
         self._newest = True
 
     def __len__(self) -> int:
@@ -58,15 +62,12 @@ class Checks:
         self._pending.setdefault(key, Pending(author, now))
 
     def settle(self, needed: Callable[[Key], bool], others: int, now: float) -> list[Key]:
-        """Draws for the segments that are due.
+        """Draw for the segments that are due, and return the wrong segments whose authors should be accused again.
 
         Args:
-            needed: whether a segment still counts and is not verified.
-            others: the number of workers without the author, this one included.
-            now: seconds.
-
-        Returns:
-            Wrong segments whose authors are to be accused again.
+            needed: Returns whether a segment is still live and unverified.
+            others: The number of workers other than the author, including this worker.
+            now: The current time in seconds.
         """
         accuse: list[Key] = []
         probability = self._config.draw_probability(others)
@@ -99,8 +100,7 @@ class Checks:
         return key
 
     def found(self, key: Key, finding: Finding) -> None:
-        """Notes a check's result. `CONFIRMED` means that the segment is wrong; after `UNKNOWN` it may be drawn
-        again."""
+        """Record the result of a check. `CONFIRMED` means wrong. After `UNKNOWN`, the segment may be drawn again."""
         pending = self._pending.get(key)
         if pending is not None and finding is not Finding.UNKNOWN:
             pending.finding = finding
@@ -130,17 +130,17 @@ Accusation = Callable[[PeerId, str, str], Awaitable[None]]
 
 
 class Inspector(Generic[S]):
-    """The inspector of one worker.
+    """Runs the checks that `SpotCheckQueue` chooses, and publishes the attestations and accusations.
 
     Args:
-        work: the user's work.
-        ctx: the context of the agent's start.
-        journal: the streams.
-        logs: the logs of all shards, which other tasks read.
-        fleet: the other workers and their standings.
-        config: the settings.
-        accuse: called with the authors of wrong segments.
-        give_up: called with wrong segments whose authors are gone, so that nobody can be convicted.
+        work: The user's work.
+        ctx: The context of the agent's start hook.
+        journal: The job's streams.
+        logs: The logs of all shards, which other tasks update.
+        fleet: The other workers and their standings.
+        config: The job's settings.
+        accuse: Called with the authors of wrong segments.
+        give_up: Called with wrong segments whose authors are gone, so that nobody can be convicted.
     """
 
     def __init__(
@@ -190,17 +190,19 @@ class Inspector(Generic[S]):
             key = self._checks.next()
             if key is not None:
                 self._wake.set()
-                with suppress(AgentBusError):  # not checked now: it is drawn for again
+                with suppress(AgentBusError):  # the segment will be drawn again
                     await self._check(key)
 
     async def reproduce(self, accused: PeerId, shard: int, sequence: int) -> Finding:
-        """Processes an accused segment again. Returns `DENIED` only if that is certain, as it counts against the
-        accuser. Raises `StorageFailed`, `NotConnected`."""
+        """Process an accused segment again. Raises `StorageFailed`, `NotConnected`.
+
+        The result is `DENIED` only if that is certain, because it counts against the accuser.
+        """
         if shard not in self._logs:
-            return Finding.DENIED  # nobody has such a shard
+            return Finding.DENIED  # the shard does not exist
         segment = await self._journal.entry(shard, sequence)
         if segment is None:
-            return Finding.UNKNOWN  # it may be there soon, or is gone
+            return Finding.UNKNOWN  # not stored yet, or already dropped
         if not isinstance(segment, Segment):
             return Finding.DENIED  # a claim
         claim = self._logs[shard].holders.get(segment.token)
@@ -209,8 +211,6 @@ class Inspector(Generic[S]):
         if claim.holder != accused:
             return Finding.DENIED
         return await self._recomputation.judge(shard, sequence)
-
-    # -- inside ----------------------------------------------------------------------------------------------------
 
     def _needed(self, key: Key) -> bool:
         link, liars = self._link(key), self._config.liars
@@ -237,10 +237,10 @@ class Inspector(Generic[S]):
             return
         node = self._fleet.node_of(link.author)
         if node is None and again:
-            self._give_up(key)  # a life that is over is convicted of nothing
+            self._give_up(key)  # an epoch that has ended cannot be convicted
             return
         evidence = evidence_of(self._journal.job.name, *key)
         self._ctx.log.warning("segment is wrong", author=str(link.author), evidence=evidence)
         with suppress(AgentBusError):
-            # What its claim says of its node is the author's word: another node's name would spare it the accusation.
+            # Prefer the node from the peer view, because the author could dodge the accusation with a false claim.
             await self._accuse(link.author, node or link.node, evidence)

@@ -1,4 +1,4 @@
-"""One worker's knowledge of the others: which are alive, and which are trusted."""
+"""Tracks which of a job's workers are alive and which are trusted."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from ._machine import Candidate
 from ._model import Report, ShardConfig
 
 FORGET_S = 60.0
-"""Seconds after which a worker that is neither alive nor heard of is forgotten."""
+"""Seconds after its last report at which a dead worker is forgotten."""
 MAX_KNOWN = 4096
 
 
 class Fleet:
-    """The workers of one job, in the view of one of them.
+    """One worker's view of all workers of its job.
 
     Args:
-        me: this worker.
-        config: the settings.
-        peers: returns the present view of living agents, which the node may replace.
-        standing: the standings of others; None: all are trusted.
+        me: This worker.
+        config: The job's settings.
+        peers: Returns the current peer view, which the node may replace.
+        standing: The standings of other workers, or None to trust all.
     """
 
     def __init__(
@@ -36,12 +36,12 @@ class Fleet:
         self._alive: dict[PeerId, str] = {}
 
     def heard(self, report: Report, now: float) -> Report | None:
-        """Takes a worker's report. Returns its previous report in the same lifetime."""
+        """Record a worker's report, and return its previous report from the same epoch."""
         known, _ = self._reports.get(report.peer.name, (None, now))
         if known is None and len(self._reports) >= MAX_KNOWN:
             return report
         if known is not None and known.peer.epoch > report.peer.epoch:
-            return report  # said by a life that is over
+            return report  # from an earlier epoch
         self._reports[report.peer.name] = (report, now)
         return known if known is not None and known.peer == report.peer else None
 
@@ -62,7 +62,6 @@ class Fleet:
         return self._alive.get(peer)
 
     def standing(self, peer: PeerId) -> Standing:
-        """The worker's standing."""
         return Standing.TRUSTED if self._standing is None else self._standing.standing(peer)
 
     def trusted(self, peer: PeerId) -> bool:
@@ -70,8 +69,10 @@ class Fleet:
         return self.standing(peer) is not Standing.QUARANTINED
 
     def over(self, holder: Holder) -> bool:
-        """Whether a worker is gone: it was alive and is not any more, it has restarted since, or it is quarantined. A
-        worker that was never seen alive does not count as gone."""
+        """Return whether a worker has died, has restarted, or is quarantined.
+
+        A worker that was never seen alive does not count as dead.
+        """
         peer = PeerId(holder.name, holder.epoch)
         if not self.trusted(peer):
             return True
@@ -81,8 +82,7 @@ class Fleet:
         return later or peer in self._seen
 
     def candidates(self, holds: int) -> list[Candidate]:
-        """The workers that may hold shards: alive, known by a report, not quarantined. `holds`: how many this worker
-        holds."""
+        """Return the workers that are alive, have reported, and are not quarantined. This worker has `holds` shards."""
         found: list[Candidate] = []
         if self.trusted(self._me):
             found.append(Candidate(peer=self._me, weight=self._weight(self._me), holds=holds))

@@ -1,10 +1,10 @@
-"""An escrow ledger: accounts, holds and settlements in double entry, in a stream with one writer at a time.
+"""A double-entry escrow ledger with accounts, holds and settlements, stored in a stream with one writer at a time.
 
-* `EscrowLedger`: the agent that keeps accounts, on any number of nodes; `EscrowConfig`
-* `EscrowClient`: opens accounts, pays and settles for an agent
-* `Account`, `Held`, `HoldState`, `Receipt`, `Entry`: the values that it returns
-* `audit`, `Auditor`, `Audit`: check the accounts from the stream alone
-* `LedgerMachine`: makes the decisions; pure
+* `EscrowLedger` is the agent that keeps the accounts, on any number of nodes. `EscrowConfig` has its settings.
+* `EscrowClient` opens accounts, pays and settles for an agent.
+* `Account`, `Held`, `HoldState`, `Receipt` and `Entry` are the values that the client returns.
+* `audit`, `Auditor` and `Audit` verify the accounts from the stream alone.
+* `LedgerMachine` is the pure state machine that makes the writer's decisions.
 """
 
 from __future__ import annotations

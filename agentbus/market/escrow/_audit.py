@@ -1,6 +1,6 @@
-"""The auditor: reads everything that a ledger has stored, repeats every transaction, and compares.
+"""Audits a ledger by replaying every stored transaction and comparing the result with the stored balances.
 
-It trusts neither the writer nor the agents, and reads only the stream.
+The audit trusts neither the writer nor the agents, and reads only the stream.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from ._transaction_rules import Posting, post
 from ._writer import open_ledger
 
 QUIET_S = 1.0
-"""Seconds after which an auditor that is told nothing asks whether there is more."""
+"""Seconds without a message after which the auditor checks whether the stream has more."""
 TOLD = 100
-"""Problems that are told; the rest are counted."""
+"""Maximum number of problems that are listed. Further problems are only counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,11 +77,11 @@ class Auditor:
         self._unsettled: list[Receipt] = []
 
     def read(self, key: str, value: bytes, *, deleted: bool = False) -> None:
-        """One more message."""
+        """Process the next message of the stream."""
         if key == LEASE:
             return
         if deleted:
-            self._problems.append(f"{key}: was deleted, and nothing of a ledger is")
+            self._problems.append(f"{key}: was deleted, but a ledger never deletes records")
             return
         record = read_record(key, value)
         match record:
@@ -127,7 +127,7 @@ class Auditor:
             self._problems.append(f"{name}: is not allowed at its place: {done.text}")
             return
         if done.entries != receipt.entries:
-            self._problems.append(f"{name}: has other entries than its command gives")
+            self._problems.append(f"{name}: its entries differ from those that its command produces")
         self._books |= done.records
 
     def _differences(self) -> list[str]:
@@ -148,7 +148,7 @@ class Auditor:
         if total != 0:
             found.append(f"all balances add up to {total}, not to 0")
         if self._head is not None and self._head.transactions != len(self._done):
-            found.append(f"{HEAD}: tells of {self._head.transactions} transactions, and there are {len(self._done)}")
+            found.append(f"{HEAD}: counts {self._head.transactions} transactions, but there are {len(self._done)}")
         if self._head is None and self._done:
             found.append(f"{HEAD}: is missing, and there are {len(self._done)} transactions")
         return found
@@ -185,5 +185,7 @@ async def audit(
                     auditor.read(entry.key, entry.value, deleted=entry.deleted)
                     seen = entry.revision
     except TimeoutError:
-        raise StorageFailed(f"ledger {ledger!r}: not read to its end in {timeout_s:g} s: stop its writers") from None
+        raise StorageFailed(
+            f"ledger {ledger!r} could not be read to its end in {timeout_s:g} s. Stop its writers during the audit"
+        ) from None
     return auditor.audit()

@@ -1,7 +1,7 @@
-"""`EscrowClient`: the client of an escrow ledger.
+"""`EscrowClient`, the client of an escrow ledger.
 
-Each call finds the writer, and repeats the request with the same transaction id until there is an answer, or the
-timeout ends. If a writer dies, a broker restarts or an answer is lost, that costs time, but no money.
+Each call finds the writer, and repeats its request with the same transaction id until it gets an answer or times out. A
+dead writer, a broker restart or a lost answer costs time, but no money.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
+from ..._backoff import backoff_s
 from ..._validation import number
 from ...agents._requests import Speaker
 from ...errors import (
@@ -53,27 +54,26 @@ from ._model import (
 R = TypeVar("R", bound=Message)
 
 PAUSE_S = 0.02
-"""Seconds before a call is tried again; doubled each time up to `LONGEST_PAUSE_S`."""
+"""The first pause before a retry. It doubles up to `LONGEST_PAUSE_S`."""
 LONGEST_PAUSE_S = 0.25
 
 
 class EscrowClient:
-    """Moves money on an escrow ledger for one agent or node. The name of that agent or node decides which accounts it
-    owns.
+    """Moves money on an escrow ledger for one agent or node, whose name determines which accounts it owns.
 
-    Every call that changes something takes a transaction id that you choose, ``[A-Za-z0-9_-]{1,128}``. A repeated call
-    with the same id is done once, and returns the same receipt. Keep the id until you have the receipt. After a refusal
-    the same id may be used again.
+    Every call that changes something takes a transaction id that you choose, which must match ``[A-Za-z0-9_-]{1,128}``.
+    Calls are idempotent: a repeated call with the same id is executed once, and returns the same receipt. Keep the id
+    until you have the receipt. After a refusal, the id may be used again.
 
-    All of them raise:
-        EscrowRefused: nothing was done; `reason` is one of `agentbus.market.Reason`.
-        DeadlineExceeded: no answer in time. The transaction may have been done: repeat the call with the same id.
+    These calls raise `EscrowRefused` if nothing was done, with an `agentbus.market.Reason` in `reason`. They raise
+    `DeadlineExceeded` if no answer came in time. The transaction may then have been executed, so repeat the call with
+    the same id.
 
     Args:
-        speaker: a `Context` or a `Node`.
-        ledger: the ledger's name.
-        timeout_s: the timeout of a call with all its attempts, seconds.
-        attempt_s: the timeout of the first attempt, seconds; doubled after each attempt without an answer.
+        speaker: A `Context` or a `Node`.
+        ledger: The name of the ledger.
+        timeout_s: The timeout of a call, including all attempts.
+        attempt_s: The timeout of the first attempt. It doubles after each unanswered attempt.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class EscrowClient:
         return await self.do(transaction, Open(account=account))
 
     async def transfer(self, transaction: str, payer: str, payee: str, amount: int) -> Receipt:
-        """Pays. A payment from the issuer's account puts money into circulation; one to it takes money out."""
+        """Transfer money. A transfer from the issuer's account issues money, and a transfer to it withdraws money."""
         return await self.do(transaction, Transfer(payer=payer, payee=payee, amount=amount))
 
     async def hold(
@@ -110,19 +110,19 @@ class EscrowClient:
         return await self.do(transaction, Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter))
 
     async def settle(self, transaction: str, hold: str, amount: int) -> Receipt:
-        """Pays this amount of a hold to its payee, and returns the rest. For the payer's owner."""
+        """Pay this amount of a hold to the payee, and return the rest. Only the payer's owner may call this."""
         return await self.do(transaction, Settle(hold=hold, amount=amount))
 
     async def refund(self, transaction: str, hold: str) -> Receipt:
-        """Returns a hold to the payer. For the payee's owner; after its expiry also for the payer's."""
+        """Return a hold to the payer. The payee's owner may call this at any time, and the payer's owner after expiry."""
         return await self.do(transaction, Refund(hold=hold))
 
     async def dispute(self, transaction: str, hold: str) -> Receipt:
-        """Freezes a hold until its arbiter decides. For the payer's or the payee's owner."""
+        """Freeze a hold until its arbiter decides. The payer's owner or the payee's owner may call this."""
         return await self.do(transaction, Dispute(hold=hold))
 
     async def resolve(self, transaction: str, hold: str, amount: int) -> Receipt:
-        """Decides a dispute: pays this amount, perhaps 0, to the payee, and returns the rest. For the arbiter."""
+        """Decide a dispute as its arbiter. Pay this amount, which may be 0, to the payee, and return the rest."""
         return await self.do(transaction, Resolve(hold=hold, amount=amount))
 
     async def do(self, transaction: str, command: Command) -> Receipt:
@@ -158,33 +158,31 @@ class EscrowClient:
     async def _query(self, query: EscrowQuery) -> Account | Held | Receipt | None:
         return from_answer(await self._asked(query, EscrowAnswer, "a query"))
 
-    # -- inside ----------------------------------------------------------------------------------------------------
-
     async def _asked(self, question: Message, kind: type[R], what: str) -> R:
-        """The writer's answer, after as many attempts as it needs."""
+        """Send a request to the writer, and retry until it answers or the timeout ends."""
         time = asyncio.get_running_loop().time
-        deadline, pause, why = time() + self.timeout_s, PAUSE_S, "the time was over"
-        attempt_s, answered = self.attempt_s, False
+        deadline, why = time() + self.timeout_s, "the timeout expired"
+        retries, timeouts, answered = 0, 0, False
         while (left := deadline - time()) > 0:
-            writer = self._writer
+            writer, attempt_s = self._writer, backoff_s(timeouts, self.attempt_s)
             try:
                 writer = writer or await self._find(min(left, self.attempt_s))
                 reply = await self._speaker.request(question, kind, to=writer, timeout_s=min(left, attempt_s))
             except (NoResponders, DeadlineExceeded, Busy, NotConnected, StorageFailed, TooFewReplies) as error:
                 if isinstance(error, DeadlineExceeded):
-                    attempt_s *= 2  # a writer that has too much to do is not to get it again and again
+                    timeouts += 1  # do not flood an overloaded writer with retries
                 answered, why, other = False, f"{type(error).__name__}: {error}", ""
             else:
                 if not isinstance(reply, EscrowReply) or not reply.HasField("again"):
                     return reply
                 answered, why, other = True, reply.again.why, reply.again.writer
-            if self._writer == writer:  # no other call has found another one meanwhile
+            if self._writer == writer:  # no other call has found a new writer meanwhile
                 self._writer = other if other != writer else ""
-            await asyncio.sleep(max(0.0, min(pause, deadline - time())))
-            pause = min(2 * pause, LONGEST_PAUSE_S)
-        remedy = "ask again, with the same id"
+            await asyncio.sleep(max(0.0, min(backoff_s(retries, PAUSE_S, LONGEST_PAUSE_S), deadline - time())))
+            retries += 1
+        remedy = "repeat the call with the same id"
         if not answered:
-            remedy = f"is an EscrowLedger of that name hosted in this realm? Then {remedy}"
+            remedy = f"check that an EscrowLedger of that name is hosted in this realm, then {remedy}"
         raise DeadlineExceeded(f"ledger {self.ledger!r}: no answer to {what} in {self.timeout_s:g} s ({why}): {remedy}")
 
     async def _find(self, timeout_s: float) -> str:
@@ -197,7 +195,7 @@ class EscrowClient:
                 )
                 self._writer = replies[0].message.writer
             if not self._writer:
-                raise NoResponders(f"nobody writes ledger {self.ledger!r} now")
+                raise NoResponders(f"ledger {self.ledger!r} has no writer at the moment")
             return self._writer
 
 

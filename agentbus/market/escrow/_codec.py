@@ -75,7 +75,7 @@ _REASONS = {str(reason): reason for reason in Reason}
 
 
 def to_request(ledger: str, transaction: str, command: Command) -> EscrowRequest:
-    """A request to a ledger's writer. The command is not `malformed`: protobuf can spell it."""
+    """Encode a request to the writer. The command must have passed `malformed`, so that protobuf can encode it."""
     request = EscrowRequest(ledger=ledger, transaction=transaction)
     _write_command(request, command)
     return request
@@ -85,7 +85,7 @@ def from_request(request: EscrowRequest) -> Command:
     """The command of a request. Raises `SchemaMismatch` if this version does not know it."""
     command = _read_command(request)
     if command is None:
-        raise SchemaMismatch(f"transaction {request.transaction!r}: a command that this ledger does not know")
+        raise SchemaMismatch(f"transaction {request.transaction!r} has a command that this ledger does not know")
     return command
 
 
@@ -98,13 +98,13 @@ def to_reply(outcome: Receipt | Refusal, ledger: str) -> EscrowReply:
 
 
 def from_reply(reply: EscrowReply) -> Receipt:
-    """The receipt. Raises `EscrowRefused`; `SchemaMismatch`, when it is neither that nor a refusal."""
+    """Decode a receipt. Raises `EscrowRefused` for a refusal, and `SchemaMismatch` for any other reply."""
     if reply.HasField("refusal"):
         refusal = reply.refusal
         raise EscrowRefused(refusal.text, reason=_REASONS.get(refusal.reason, refusal.reason))
     receipt = _read_receipt(reply.receipt) if reply.HasField("receipt") else None
     if receipt is None:
-        raise SchemaMismatch("a reply of a ledger that this version does not know")
+        raise SchemaMismatch("the ledger sent a reply that this version does not know")
     return receipt
 
 
@@ -155,7 +155,7 @@ def write_record(record: Record, ledger: str) -> bytes:
                 transactions=record.transactions,
             ).SerializeToString()
         case Damaged():
-            raise TypeError(f"{record} is not written")
+            raise TypeError(f"{record} cannot be written")
 
 
 def read_record(key: str, value: bytes) -> Record:
@@ -179,7 +179,7 @@ def read_record(key: str, value: bytes) -> Record:
     except DecodeError as error:
         return Damaged(f"{len(value)} bytes that can't be parsed: {error}")
     if record is None or not matches:
-        return Damaged(f"{len(value)} bytes that say nothing of {key!r}")
+        return Damaged(f"{len(value)} bytes that are not a valid record for {key!r}")
     return record
 
 

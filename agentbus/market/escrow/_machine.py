@@ -1,20 +1,20 @@
-"""The writer of a ledger: posts waiting commands in batches, each of them one commit. Pure.
+"""The state machine of a ledger's writer, which posts waiting commands in batches of one commit each. Pure.
 
-At most one `Fetch` or `Commit` is under way, and each is to be answered. A batch writes each account that it touches
-once, with its last balance, each transaction under its own id, and the head.
+At most one `FetchRecords` or `Commit` is pending, and each must be answered. A batch writes the head, each transaction
+under its own id, and each affected account once with its final balance.
 
 Invariants:
 
-* A transaction must be the first of its id, and every other record must have the revision that this writer knows. If
-  another writer has changed one, or a transaction is repeated, there is a conflict, and nothing of the batch is stored.
-* Each batch replaces the head. Two writers of one ledger always conflict there: the first batch of a new writer, with a
-  higher token, ends the one before.
-* Answers depend only on committed records. A refusal is sent after a commit, too, because the known balances may be out
-  of date. A transaction that was done before is answered with its own receipt.
-* Before a refusal, the writer reads whether the transaction was done, because a refused agent may repeat it under
-  another id. Of two attempts of one transaction the first is decided first.
-* After a conflict, or a commit without an answer, all records but receipts are read again; after a conflict also
-  whether the batch's transactions were done.
+* A transaction must be the first with its id, and every other record must have the revision that this writer knows. If
+  another writer has changed a record, or a transaction is repeated, the commit conflicts and nothing is stored.
+* Each batch replaces the head, so two writers of one ledger always conflict. The first batch of a new writer, which has
+  a higher token, fences off the previous writer.
+* Answers depend only on committed records. Even a refusal is sent only after a commit, because the cached balances may
+  be stale. A repeated transaction is answered with its original receipt.
+* Before a refusal, the writer checks whether the transaction was already executed, because a refused agent may retry
+  under another id. Of two attempts at one transaction, the earlier is decided first.
+* After a conflict or an unacknowledged commit, all records except receipts are read again. After a conflict, the writer
+  also checks whether the batch's transactions were executed.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class Conflicted:
-    """A commit was refused: something was not as it was expected. Nothing is stored."""
+    """A commit was refused because a record had an unexpected revision. Nothing was stored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,7 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One record of a commit, and the revision that it replaces; 0: it is the first of its key."""
+    """One record of a commit, and the revision that it replaces, which is 0 for a new key."""
 
     key: str
     record: Record
@@ -134,7 +134,7 @@ class Fail:
 
 @dataclass(frozen=True, slots=True)
 class Deposed:
-    """Another writer came after this one; the last effect."""
+    """The final effect, which reports that another writer has replaced this one."""
 
     why: str
 
@@ -145,20 +145,20 @@ Effect = Fetch | Commit | Answer | Fail | Deposed
 @dataclass(slots=True)
 class _Pending:
     submit: Submit
-    doubted: bool = False  # whether it was done before must be read
+    doubted: bool = False  # whether to look up an earlier execution first
 
 
 class LedgerMachine:
-    """Writes with one fencing token, until it is deposed.
+    """Decides what a ledger's writer reads, commits and answers, until a writer with a higher token replaces it.
 
     Args:
-        token: the lease's fencing token; later writers have higher ones.
-        writer: the agent.
-        issuer: the agent that issues the money, and its account.
-        config: the settings.
+        token: The fencing token of the writer's lease. Later writers have higher tokens.
+        writer: The name of the writing agent.
+        issuer: The name of the agent that issues money, and of its account.
+        config: The ledger's settings.
 
     Attributes:
-        deposed: whether another writer has replaced it. Then it takes no more commands.
+        deposed: Whether another writer has replaced this one, which then accepts no more commands.
     """
 
     def __init__(self, token: int, writer: str, issuer: str, config: EscrowConfig) -> None:
@@ -181,12 +181,12 @@ class LedgerMachine:
 
     @property
     def head(self) -> Head | None:
-        """The last head that it knows."""
+        """The last known head."""
         _, head = self._known.get(HEAD, (0, None))
         return head if isinstance(head, Head) else None
 
     def next_deadline(self) -> float | None:
-        """When a `Tick` is due: at once (0) when there is something to do, or never."""
+        """Return 0 if there is work for a `Tick`, otherwise None."""
         if self._asked is not None or self.deposed or (self._mine and not self._queue):
             return None
         return 0.0
@@ -220,7 +220,7 @@ class LedgerMachine:
         if (wrong := malformed(submit.transaction, submit.by, submit.command)) is not None:
             return [Answer(submit.ticket, wrong)]
         if self.waiting >= self.config.waiting:
-            return [Fail(submit.ticket, f"{self.waiting} commands wait already: ask again later")]
+            return [Fail(submit.ticket, f"{self.waiting} commands are already waiting. Try again later")]
         self._queue[submit.ticket] = _Pending(submit)
         return []
 
@@ -229,7 +229,7 @@ class LedgerMachine:
     def _go(self, now: float) -> list[Effect]:
         if self._asked is not None or self.deposed:
             return []
-        # Step 1: is there a newer writer? The head tells.
+        # Step 1: check the head for a newer writer.
         if HEAD not in self._known:
             return [self._ask(Fetch((HEAD,)))]
         head = self.head
@@ -272,8 +272,10 @@ class LedgerMachine:
         return keys
 
     def _stage(self, now: float) -> list[Effect]:
-        """Posts waiting commands, in order, until a batch is full, and answers repeated ones. A command that would be
-        refused waits until it was read whether it was done. The others do not wait for it."""
+        """Post waiting commands in order until the batch is full, and answer repeated ones.
+
+        A command that would be refused waits for a lookup of its transaction id. Other commands do not wait for it.
+        """
         effects: list[Effect] = []
         doubted: dict[int, _Pending] = {}
         while self._queue and len(self._staged) + 1 + RECORDS <= self.config.batch:
@@ -281,7 +283,7 @@ class LedgerMachine:
             submit = pending.submit
             key = transaction_key(submit.transaction)
             if not all(map(self._knows, self._keys(pending))):
-                break  # a hold that was made in this very batch, of accounts that were not read: in the next one
+                break  # its hold is in this batch and its accounts are not loaded, so it goes into the next batch
             del self._queue[ticket]
             # Three cases: the transaction is new; it is also in this batch, and is answered after the commit; or it was
             # done before, and is answered at once.
@@ -352,12 +354,11 @@ class LedgerMachine:
         for pending, _ in self._batch:
             pending.doubted = True
             self._queue[pending.submit.ticket] = pending
-        self._queue = dict(sorted(self._queue.items()))  # in the order of their requests again
+        self._queue = dict(sorted(self._queue.items()))  # restore the request order
         self._forget()
 
     def _unanswered(self, why: str) -> list[Effect]:
-        # If a commit was not answered, only its commands are in doubt. If a read was not, no waiting command can be
-        # done.
+        # An unacknowledged commit affects only its own commands. A failed read blocks all waiting commands.
         failed = [pending for pending, _ in self._batch] or list(self._queue.values())
         for pending in failed:
             self._queue.pop(pending.submit.ticket, None)
@@ -385,7 +386,7 @@ class LedgerMachine:
     def _depose(self, why: str) -> list[Effect]:
         self.deposed = True
         pending, self._queue = self._queue, {}
-        return [*(Fail(ticket, f"{why}: ask there") for ticket in pending), Deposed(why)]
+        return [*(Fail(ticket, f"{why}. Send the command there") for ticket in pending), Deposed(why)]
 
     # -- the books -------------------------------------------------------------------------------------------------
 
@@ -400,12 +401,12 @@ class LedgerMachine:
 
 
 def _again(before: Record, submit: Submit) -> Receipt | Refusal:
-    """The answer to a second command of one id: the receipt of the first if the commands are equal."""
+    """Answer a repeated transaction id with the original receipt, or refuse it if the command differs."""
     if isinstance(before, Receipt) and (before.by, before.command) == (submit.by, submit.command):
         return before
     party, name = submit.transaction, repr(submit.transaction)
     if isinstance(before, Damaged):
         text = f"transaction {name} can't be read ({before.why}): audit the ledger, and repair it"
         return Refusal(party=party, reason=Reason.DAMAGED, text=text)
-    text = f"transaction {name} was another: use a new id, or the same content"
+    text = f"transaction {name} was already used for another command. Use a new id, or repeat the same command"
     return Refusal(party=party, reason=Reason.ID_REUSED, text=text)

@@ -1,8 +1,8 @@
-"""The commands and records of an escrow ledger: frozen values, with amounts in whole ticks.
+"""Immutable settings, commands and records of an escrow ledger. Amounts are whole ticks.
 
-**Double entry.** A transaction has entries: amounts that accounts gain, or lose if they are negative. They add up to 0.
-A hold is an account as well, ``hold:{id}``. So the sum of all balances is always 0: the money in circulation is the
-negative balance of the issuer, whose account alone may be negative.
+The ledger uses **double entry**. The entries of a transaction are the amounts that accounts gain or lose, and they add
+up to 0. A hold is also an account, named ``hold:{id}``. The sum of all balances is therefore always 0. The money in
+circulation is the negative balance of the issuer, whose account is the only one that may be negative.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ...storage.leases._model import LeaseConfig
 from ...transports._stream_specs import MAX_BATCH, ONE, default
 from .._model import Reason, Refusal, wrong_amount
 
-ROOM = "host it with a greater max_bytes; in a realm of identities, also agentbus realm change --room LEDGER=SIZE"
+ROOM = "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change --room LEDGER=SIZE"
 """The remedy for a full ledger."""
 RECORDS = 4
 """The most records that one command writes: its transaction, two accounts and a hold."""
@@ -26,20 +26,20 @@ RECORDS = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EscrowConfig:
-    """The settings of a ledger; the same for all agents that host it.
+    """The settings of a ledger. All agents that host the ledger must use the same settings.
 
     Attributes:
-        batch: the most records in one commit, the head included.
-        waiting: the most commands that wait for the writer; a further one gets `Busy`.
-        remember: the records that the writer keeps in memory, about 700 bytes each; others are read when needed. A
-            repeated transaction that is not in memory makes the writer read the whole batch again. Before a refusal
-            it reads whether the transaction was done.
-        commit_s: the timeout of one commit or read, seconds; the election of a stream's leader takes up to 10.
-        replicas: copies of the ledger in a cluster.
-        max_bytes: the size of the ledger; a transfer takes about 320 bytes for ever. A full ledger refuses all changes.
-            -1: no limit.
-        leases: the settings of the writer's lease. They do not delay the replacement of a writer whose process has
-            died, after half a second, or of one that hangs, after about 4 s or a report by `agentbus.membership`.
+        batch: The maximum number of records in one commit, including the head.
+        waiting: The maximum number of commands that wait for the writer. Further commands get `Busy`.
+        remember: The number of records that the writer caches, at about 700 bytes each. Other records are read on
+            demand. A repeated transaction that is not cached makes the writer read the whole batch again. Before a
+            refusal, the writer looks up whether the transaction was executed.
+        commit_s: The timeout of one commit or read. A leader election takes up to 10 s.
+        replicas: The number of copies of the ledger in a cluster.
+        max_bytes: The size of the ledger, or -1 for no limit. A transfer permanently takes about 320 bytes. A full
+            ledger refuses all changes.
+        leases: The settings of the writer's lease. They do not delay failover. A dead writer is replaced after half a
+            second, and a hanging writer after about 4 s or a report by `agentbus.membership`.
     """
 
     batch: int = MAX_BATCH
@@ -55,7 +55,7 @@ class EscrowConfig:
         if not RECORDS < self.batch <= MAX_BATCH:
             raise ConfigurationError(f"batch={self.batch}: use {RECORDS + 1} to {MAX_BATCH}")
         if min(self.waiting, self.remember) < 1:
-            raise ConfigurationError(f"{self}: waiting and remember are at least 1")
+            raise ConfigurationError(f"{self}: waiting and remember must be at least 1")
         if self.commit_s <= 0:
             raise ConfigurationError(f"commit_s={self.commit_s}: use seconds above 0")
 
@@ -74,7 +74,7 @@ class Open:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Transfer:
-    """Moves money from one account to another. For the payer's owner."""
+    """Moves money from one account to another. Only the payer's owner may send it."""
 
     payer: str
     payee: str
@@ -86,7 +86,9 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:
-    """Sets the payer's money aside for the payee. For the payer's owner. The transaction's id is the name of the hold.
+    """Sets the payer's money aside for the payee. Only the payer's owner may send it.
+
+    The transaction's id becomes the name of the hold.
 
     Attributes:
         for_s: the time after which the payer may take it back, seconds.
@@ -107,7 +109,7 @@ class Hold:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settle:
-    """Pays this amount of the hold to the payee, and returns the rest. For the payer's owner."""
+    """Pays this amount of the hold to the payee, and returns the rest. Only the payer's owner may send it."""
 
     hold: str
     amount: int
@@ -118,21 +120,21 @@ class Settle:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refund:
-    """Returns the hold to the payer. For the payee's owner; after its expiry also for the payer's."""
+    """Returns the hold to the payer. The payee's owner may send it at any time, and the payer's owner after expiry."""
 
     hold: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dispute:
-    """Freezes the hold until the arbiter decides. For the payer's or the payee's owner."""
+    """Freezes the hold until the arbiter decides. The payer's owner or the payee's owner may send it."""
 
     hold: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Resolve:
-    """Decides a dispute: pays this amount, perhaps 0, to the payee, and returns the rest. For the arbiter."""
+    """Decides a dispute by paying this amount, which may be 0, and returning the rest. Only the arbiter may send it."""
 
     hold: str
     amount: int
@@ -146,7 +148,7 @@ Command = Open | Transfer | Hold | Settle | Refund | Dispute | Resolve
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Account:
-    """An account.
+    """An account with its owner and balance.
 
     Attributes:
         owner: the agent that may take money from it.
@@ -172,7 +174,7 @@ class HoldState(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """A hold.
+    """The record of money that a `Hold` has set aside.
 
     Attributes:
         id: the id of the transaction that made it.
@@ -208,15 +210,15 @@ class Entry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Receipt:
-    """A transaction that is done.
+    """The record of an executed transaction.
 
     Attributes:
-        transaction: its id.
-        by: the caller.
-        command: the command.
-        entries: the entries, which add up to 0.
-        at_s: the time, by the writer's clock: seconds since 1970.
-        token: the writer's fencing token.
+        transaction: The id of the transaction.
+        by: The agent that requested it.
+        command: The command.
+        entries: The entries, which add up to 0.
+        at_s: The Unix time by the writer's clock.
+        token: The writer's fencing token.
     """
 
     transaction: str
@@ -285,14 +287,16 @@ def is_name(name: object) -> bool:
 def wrong_name(what: str, name: object) -> str:
     """The error for an invalid name, with the remedy; `what`: the argument."""
     if isinstance(name, str):
-        return f"{what}={shown(name)} is no name: write 1 to 128 of letters, digits, '_' and '-'"
-    return f"{what}={shown(name)} is of type {type(name).__name__}: give a text"
+        return f"{what}={shown(name)} is not a valid name. Use 1 to 128 letters, digits, '_' and '-'"
+    return f"{what}={shown(name)} is of type {type(name).__name__}. Pass a string"
 
 
 def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
     """The refusal of a command that is invalid in itself: a wrong name or amount."""
     if not by:
-        return Refusal(party=transaction, reason=Reason.NOT_YOURS, text="money is moved by agents: ask as one")
+        return Refusal(
+            party=transaction, reason=Reason.NOT_YOURS, text="only agents can move money. Send the request as an agent"
+        )
     amount, least = 1, 1
     match command:
         case Open():
@@ -306,7 +310,7 @@ def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
         case Refund() | Dispute():
             names = {"hold": command.hold}
         case _:  # pyright: ignore[reportUnnecessaryComparison]
-            text = f"{type(command).__name__} is no command of a ledger: give a Transfer, a Hold or another one"
+            text = f"{type(command).__name__} is not a ledger command. Pass a command such as Transfer or Hold"
             return Refusal(party=transaction, reason=Reason.WRONG_EVENT, text=text)
     for what, name in {"transaction": transaction, **names}.items():
         if not is_name(name):

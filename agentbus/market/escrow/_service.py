@@ -1,10 +1,10 @@
-"""`EscrowLedger`: the agent that keeps accounts. Host it on any number of nodes: one writes, the others stand by.
+"""`EscrowLedger`, the agent that keeps accounts. Of all nodes that host it, one writes and the others stand by.
 
-The writer holds a lease. The others ask it every `WATCH_S` whether it is there. The first of them takes the lease over
-when the broker reports that no agent answers under its name, when it is silent, or when `ctx.peers` reports its end. A
-writer that was declared dead by mistake can do no harm: its next batch conflicts with that of its successor.
+The writer holds a lease, and the standbys ping it every `WATCH_S`. A standby takes the lease over when the broker
+reports no responder for the writer, when the writer stops answering, or when `ctx.peers` reports that it has ended. A
+writer that was wrongly declared dead can do no harm, because its next batch conflicts with its successor's.
 
-A successor reads no records in advance, so a takeover takes as long with a million transactions as with none.
+A successor reads no records in advance, so a takeover is as fast with a million transactions as with none.
 """
 
 from __future__ import annotations
@@ -51,23 +51,24 @@ from ._model import HEAD, LEASE, ROOM, Account, EscrowConfig, Head, account_key,
 from ._writer import Writer, fetch, open_ledger
 
 WATCH_S = 0.2
-"""Seconds between two questions to the writer."""
+"""Seconds between pings to the writer."""
 ASK_S = 1.0
-"""The timeout of such a question, seconds."""
+"""The timeout of a ping."""
 SILENT = 3
-"""Questions in a row without an answer after which the writer counts as hanging."""
+"""Consecutive unanswered pings after which the writer counts as hanging."""
 
 
 class EscrowLedger(Agent):
-    """Keeps accounts: transfers, holds, settlements, in double entry.
+    """An agent that keeps double-entry accounts with transfers, holds and settlements.
 
-    All agents that host a ledger have the same arguments, and each its own name.
+    All agents that host one ledger must have the same arguments, and each must have its own name.
 
     Args:
-        ledger: the ledger's name; a realm can have several.
-        issuer: the agent that issues the money. Its account exists from the start, and alone may be negative.
-        config: the settings.
-        clock: seconds since 1970, for the expiry of holds.
+        ledger: The name of the ledger. A realm can have several.
+        issuer: The agent that issues money. Its account exists from the start, and is the only one that may be
+            negative.
+        config: The ledger's settings.
+        clock: Returns the Unix time, for the expiry of holds.
     """
 
     version = "1.0.0"
@@ -94,7 +95,7 @@ class EscrowLedger(Agent):
         self._seen: PeerId | None = None  # the holder of the lease when it was last alive
         self._gone: Holder | None = None  # a holder that has ended
         self._watched: Holder | None = None
-        self._silent = 0  # questions that it has left unanswered
+        self._silent = 0  # consecutive unanswered pings
         self._full = False
 
     @property
@@ -102,25 +103,25 @@ class EscrowLedger(Agent):
         """Whether this is the writer."""
         return self._writer is not None and not self._writer.over
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     @on_start
     async def _open_ledger(self, ctx: Context) -> None:
         self._ctx = ctx
         self._bucket = await open_ledger(ctx.transport, self.ledger, realm=ctx.realm, config=self.config)
         _, head = await fetch(self._bucket, HEAD)
-        if head is None:  # of those that begin a ledger together one names the issuer
+        if head is None:  # if several agents create the ledger at once, only one sets the issuer
             head = Head(token=1, writer=ctx.me, issuer=self.issuer)
             try:
                 await self._bucket.create(HEAD, write_record(head, self.ledger))
             except Conflict:
                 _, head = await fetch(self._bucket, HEAD)
             except Unauthorized:
-                head = None  # it gets no lease either, which is told
+                head = None  # this agent cannot get the lease either, which is reported
         if isinstance(head, Head) and head.issuer != self.issuer:
             raise ConfigurationError(
-                f"ledger {self.ledger!r} was begun with issuer={head.issuer!r}, not {self.issuer!r}: use that, or "
-                "another ledger"
+                f"ledger {self.ledger!r} was created with issuer={head.issuer!r}, not {self.issuer!r}. Use that "
+                "issuer, or another ledger"
             )
         self._leases = Leases(
             self._bucket,
@@ -150,7 +151,7 @@ class EscrowLedger(Agent):
         if self._task is not None and self._task.done():
             task, self._task, self._writer = self._task, None, None
             lease.leave()
-            lease.want()  # to stand by, when another has it
+            lease.want()  # stand by if another agent holds the lease
             if not task.cancelled():
                 task.result()
             return
@@ -178,7 +179,7 @@ class EscrowLedger(Agent):
             lease.nudge()
 
     def _over(self, holder: Holder) -> bool:
-        """Whether the holder of the lease has ended. One that was never seen alive has not."""
+        """Return whether the lease's holder has ended. A holder that was never seen alive does not count as ended."""
         assert self._ctx is not None
         if holder == self._gone:
             return True
@@ -240,7 +241,7 @@ class EscrowLedger(Agent):
             case "transaction":
                 key = transaction_key(query.transaction)
             case _:
-                raise Refused("a query for an account, a hold or a transaction: say which")
+                raise Refused("the query must name an account, a hold or a transaction")
         if not is_name(key.partition(".")[2]):
             return to_answer(None, self.ledger)  # an invalid key: the store would raise
         _, record = await fetch(self._bucket, key)

@@ -1,7 +1,7 @@
-"""The rules of the ledger: the effect of a command on accounts and holds, or the reason of its refusal. Pure.
+"""Computes the effect of a ledger command on accounts and holds, or the reason for refusing it. Pure.
 
-Invariants: the entries of a transaction add up to 0; only an issuer's balance goes below 0; a refused command changes
-nothing; a hold ends once.
+Invariants: the entries of a transaction add up to 0. Only the issuer's balance goes below 0. A refused command changes
+nothing. A hold ends only once.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def post(command: Command, transaction: str, by: str, find: Find, now: float) ->
 
 
 class _No(Exception):
-    """A refusal, on its way out."""
+    """Carries a `Refusal` out of the nested rule functions."""
 
     def __init__(self, party: str, reason: Reason, text: str) -> None:
         super().__init__(text)
@@ -106,7 +106,11 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
     payer, payee = _account(command.payer, find), _account(command.payee, find)
     _owned(payer, by)
     if find(hold_key(transaction)) is not None:
-        raise _No(transaction, Reason.DAMAGED, f"something stands where hold {transaction!r} would: use another id")
+        raise _No(
+            transaction,
+            Reason.DAMAGED,
+            f"a record already exists under the key of hold {transaction!r}. Use another id",
+        )
     held = Held(
         id=transaction,
         payer=payer.name,
@@ -124,7 +128,9 @@ def _dispute(command: Dispute, by: str, find: Find) -> Posting:
     if held.state is HoldState.DISPUTED:
         raise _No(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed already: {held.arbiter!r} decides")
     if by not in (_account(held.payer, find).owner, _account(held.payee, find).owner):
-        raise _No(held.id, Reason.NOT_YOURS, f"hold {held.id!r} is disputed by the owner of its payer or payee")
+        raise _No(
+            held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be disputed only by the owner of its payer or payee"
+        )
     if not held.arbiter:
         raise _No(held.id, Reason.NO_ARBITER, f"hold {held.id!r} names no arbiter: name one when you make it")
     return Posting((), {hold_key(held.id): replace(held, state=HoldState.DISPUTED)})
@@ -137,7 +143,9 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
         case Settle():
             paid, state = command.amount, HoldState.SETTLED
             if by != payer.owner:
-                raise _No(held.id, Reason.NOT_YOURS, f"hold {held.id!r} is settled by the owner of {payer.name!r}")
+                raise _No(
+                    held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be settled only by the owner of {payer.name!r}"
+                )
         case Refund():
             paid, state = 0, HoldState.REFUNDED
             _refundable(held, by, payer, payee, now)
@@ -150,7 +158,7 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
     if held.state is HoldState.DISPUTED and not isinstance(command, Resolve):
         raise _No(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed: {held.arbiter!r} decides")
     if paid > held.amount:
-        raise _No(held.id, Reason.TOO_LARGE, f"hold {held.id!r} has {held.amount}: pay at most that of it")
+        raise _No(held.id, Reason.TOO_LARGE, f"hold {held.id!r} has only {held.amount}. Pay at most that amount")
     entries = [Entry(hold_account(held.id), -held.amount)]
     records: dict[str, Record] = {}
     for account, amount in ((payee, paid), (payer, held.amount - paid)):
@@ -165,9 +173,9 @@ def _refundable(held: Held, by: str, payer: Account, payee: Account, now: float)
     if by == payee.owner:
         return
     if by != payer.owner:
-        raise _No(held.id, Reason.NOT_YOURS, f"hold {held.id!r} is given back by the owner of {payee.name!r}")
+        raise _No(held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be refunded only by the owner of {payee.name!r}")
     if now < held.expires_s:
-        wait = f"hold {held.id!r} expires in {held.expires_s - now:.3f} s: only its payee can give it back before"
+        wait = f"hold {held.id!r} expires in {held.expires_s - now:.3f} s. Until then, only its payee can refund it"
         raise _No(held.id, Reason.NOT_EXPIRED, wait)
 
 
@@ -189,14 +197,14 @@ def _running(hold: str, find: Find) -> Held:
     if not isinstance(found, Held):
         raise _No(hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}: give the id of the transaction that made it")
     if found.ended_by:
-        text = f"hold {hold!r} was {found.state.name.lower()} by transaction {found.ended_by!r}: it ends once"
+        text = f"hold {hold!r} was {found.state.name.lower()} by transaction {found.ended_by!r}, and cannot end twice"
         raise _No(hold, Reason.ENDED, text)
     return found
 
 
 def _owned(account: Account, by: str) -> None:
     if account.owner != by:
-        text = f"account {account.name!r} is not {by!r}'s: its owner has to ask"
+        text = f"account {account.name!r} does not belong to {by!r}. Its owner must send the request"
         raise _No(account.name, Reason.NOT_YOURS, text)
 
 
@@ -204,7 +212,7 @@ def _moved(account: Account, amount: int) -> dict[str, Record]:
     """The account after a change of its balance."""
     balance = account.balance + amount
     if balance < 0 and amount < 0 and not account.issuer:
-        text = f"account {account.name!r} has {account.balance} of {-amount}: ask for less, or pay in first"
+        text = f"account {account.name!r} has {account.balance} of {-amount}. Use a smaller amount, or pay in first"
         raise _No(account.name, Reason.OVERDRAFT, text)
     if abs(balance) > MAX_AMOUNT:
         would = "hold" if balance > 0 else "owe"

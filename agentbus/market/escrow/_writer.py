@@ -1,6 +1,7 @@
-"""The writer: carries out the effects of `LedgerMachine` on a bucket.
+"""Runs the effects of `LedgerMachine` against the ledger's bucket.
 
-One task, `run`, reads and commits. Meanwhile, any number of tasks may call `do`; their commands are the next batch.
+One task, `run`, reads and commits. Meanwhile, any number of tasks may call `do`, and their commands form the next
+batch. Each ledger has its own bucket, with the keys ``tx.*``, ``account.*``, ``hold.*``, ``writer`` and ``lease``.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from ._model import ROOM, Command, EscrowConfig, Receipt, Record
 
 
 async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: EscrowConfig) -> Bucket:
-    """The bucket, made if it is not there. Raises `StorageFailed`, `NotConnected`."""
+    """Open or create the ledger's bucket. Raises `StorageFailed`, `NotConnected`."""
     return await Bucket.open(
         transport,
         f"escrow-{ledger}",
@@ -48,10 +49,10 @@ async def open_ledger(transport: Transport, ledger: str, *, realm: str, config: 
 
 
 async def fetch(bucket: Bucket, key: str) -> tuple[int, Record | None]:
-    """The revision of a key's last write, 0 for none, and the record that it left. Raises `StorageFailed`."""
+    """Return the revision of a key (0 if it was never written) and its record. Raises `StorageFailed`."""
     entry = await bucket.get(key)
     if entry is None:
-        return await bucket.revision(key), None  # perhaps of a deletion: the next write must expect it
+        return await bucket.revision(key), None  # the next write must expect a deletion's revision
     return entry.revision, read_record(key, entry.value)
 
 
@@ -66,14 +67,14 @@ Outcome = Receipt | Refusal
 
 
 class Writer:
-    """Writes one ledger until it is deposed.
+    """Writes one ledger until another writer replaces it.
 
     Args:
-        bucket: the ledger.
-        machine: decides.
-        ledger: its name.
-        clock: seconds since 1970.
-        logger: where trouble is told.
+        bucket: The ledger's bucket.
+        machine: Makes the decisions.
+        ledger: The name of the ledger.
+        clock: Returns the Unix time.
+        logger: Receives storage problems and handovers.
     """
 
     def __init__(
@@ -96,16 +97,17 @@ class Writer:
 
     @property
     def over(self) -> bool:
-        """Whether it writes no more."""
+        """Whether this writer has stopped or was replaced."""
         return self._machine.deposed or bool(self._over)
 
     async def do(self, transaction: str, by: str, command: Command) -> Outcome:
-        """Carries out a command; returns when it is committed, or refused. It is carried out also if the caller stops
-        waiting; a later call with the same id returns the receipt.
+        """Execute a command, and return when it is committed or refused.
+
+        The command is executed even if the caller stops waiting. A later call with the same id returns the receipt.
 
         Raises:
-            Busy: it was not begun, because too many wait, or this writer was replaced.
-            StorageFailed: the store did not answer, so the outcome is unknown.
+            Busy: The command was not started, because too many are waiting or this writer was replaced.
+            StorageFailed: The store did not respond, so the outcome is unknown.
         """
         if self._over:
             raise Busy(self._over)
@@ -129,11 +131,11 @@ class Writer:
                 while asked is not None:
                     answer = await self._ask(asked)
                     asked = self._carry_out(machine.handle(answer, self._clock()))
-            why = "another writer came after this one"
+            why = "another writer has replaced this one"
         except Closed:
             why = "the transport was closed"
         finally:
-            self._over = f"{why}: ask again, with the same id"
+            self._over = f"{why}. Repeat the call with the same id"
             for future in self._waiting.values():
                 if not future.done():
                     future.set_exception(StorageFailed(self._over))
