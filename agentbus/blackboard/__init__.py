@@ -1,9 +1,9 @@
-"""The shared knowledge of a team, with a copy on each node: notes and counters that merge, spread by gossip.
+"""Shared state for a team: notes and counters (CRDTs) that are replicated to each node by gossip.
 
-* `Blackboard`: the agent; host one on each node, under the team's name; docs/guides/blackboard.md
-* `Seat`, `Watch`: the access of a policy, as long as it shares its knowledge
-* `Board`, `Note`, `Tally`, `Stamp`: the state, without a network: join-semilattices; pure
-* `Gossip`: decides which messages to send; pure
+* `Blackboard` is the agent. Host one on each node, under the team's name. See docs/guides/blackboard.md.
+* `Seat` gives a policy access to the board while the policy shares its knowledge. `Watch` follows changes.
+* `Board`, `Note`, `Tally` and `Stamp` are the mergeable state (join-semilattices), and need no network.
+* `Gossip` is the state machine that decides which messages to send.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Converts packets to protobuf and back. Received packets are not trusted."""
+"""Convert gossip packets to and from protobuf. Received packets are not trusted."""
 
 from __future__ import annotations
 
@@ -15,14 +15,13 @@ __all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode
 
 VERSION = 1
 MAX_WALL_MS = 1 << 48
-"""Stamps are below it, so that there is always a next one."""
+"""The upper limit for timestamps, which ensures that a later timestamp always exists."""
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _KINDS = {int(kind): kind for kind in PacketKind}
 
 
 def encode(packet: Packet) -> BoardGossip:
-    """A packet for one node."""
     return BoardGossip(
         version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]

@@ -8,29 +8,29 @@ from math import ceil, isfinite, log10
 from ..errors import ConfigurationError
 
 MAX_NAME_BYTES = 256
-"""Bytes of a key, of a counter's name, of an actor."""
+"""The maximum size in bytes of a key, a counter's name or an actor's name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlackboardConfig:
-    """The settings. `local`, `lan` and `wan` differ in the period, and in the time for which deletions are remembered.
+    """Settings of a blackboard. The presets `local`, `lan` and `wan` differ in `period_s` and `forget_s`.
 
     Attributes:
-        period_s: the time between two rounds of a node, seconds. In each it sends its changes to `fanout` random other
+        period_s: The time between two rounds of a node, seconds. In each it sends its changes to `fanout` random other
             nodes, and compares its root with one of them.
-        fanout: the number of nodes that get changes in a round.
-        retransmit: each node sends a change in ``retransmit * ceil(log10(n + 1))`` rounds, less one for each time that
+        fanout: The number of nodes that get changes in a round.
+        retransmit: Each node sends a change in ``retransmit * ceil(log10(n + 1))`` rounds, less one for each time that
             it receives it again. Comparisons find changes that a node has missed.
-        forget_s: the time for which a deletion is remembered, seconds. A node that was cut off for longer brings
+        forget_s: The time for which a deletion is remembered, seconds. A node that was cut off for longer brings
             deleted notes back.
-        max_ahead_s: the most seconds by which the stamp of another node's note may be ahead of this node's clock. A
+        max_ahead_s: The most seconds by which the stamp of another node's note may be ahead of this node's clock. A
             note that is further ahead is accepted later.
-        max_entries: the most notes, deletions and tallies on the board. Beyond it, this node can't write.
-        max_bytes: their approximate size. Of other nodes, twice these limits are accepted, so that boards stay equal if
-            several nodes fill them at once.
-        max_value_bytes: the size of one note.
-        message_bytes: the approximate size of one message.
-        burst: the most messages in answer to one comparison; the rest follows in later rounds.
+        max_entries: The most notes, deletions and tallies on the board. Beyond it, this node can't write.
+        max_bytes: The approximate maximum size of all entries. From other nodes, twice these limits are accepted, so
+            that boards stay equal if several nodes fill them at once.
+        max_value_bytes: The maximum size of one note.
+        message_bytes: The approximate size of one message.
+        burst: The most messages in answer to one comparison; the rest follows in later rounds.
     """
 
     period_s: float = 0.5
@@ -60,15 +60,15 @@ class BlackboardConfig:
 
 
 def local() -> BlackboardConfig:
-    """One machine: 128 nodes have a change after about 1 s; deletions are remembered for 10 minutes."""
+    """Preset for one machine. A change reaches 128 nodes in about 1 s, and deletions are remembered for 10 minutes."""
     return BlackboardConfig(period_s=0.2, forget_s=600.0)
 
 
 def lan() -> BlackboardConfig:
-    """A data centre: 128 nodes have a change after about 3 s; deletions are remembered for an hour."""
+    """Preset for a data centre. A change reaches 128 nodes in about 3 s, and deletions are remembered for an hour."""
     return BlackboardConfig()
 
 
 def wan() -> BlackboardConfig:
-    """Between continents: 128 nodes have a change after about 10 s; deletions are remembered for 6 hours."""
+    """Preset for several continents. A change reaches 128 nodes in about 10 s, and deletions are kept for 6 hours."""
     return BlackboardConfig(period_s=2.0, forget_s=21_600.0)

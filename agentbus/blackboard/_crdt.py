@@ -1,16 +1,18 @@
-"""Data types that can be merged in any order, any number of times, with the same result. Pure.
+"""Conflict-free replicated data types (CRDTs), and the hybrid logical clock that orders their writes.
 
-A board is a map of items, each a join-semilattice; two boards merge item by item, so the map is one, too. An update
-returns the item that it made: that is its delta, a board of one item, and to merge all deltas is to merge the whole
-(P. Almeida, A. Shoker, C. Baquero, "Delta state replicated data types", JPDC 111 (2018); M. Shapiro et al.,
-"Conflict-free replicated data types", SSS 2011). There are two kinds:
+A board is a map of items. Each item is a join-semilattice, and boards merge item by item, so merging in any order and
+any number of times gives the same result. An update returns the changed item as its delta, and merging all deltas is
+the same as merging the whole board. There are two kinds of item:
 
-* `Note`: a last-writer-wins register under a key. The greater stamp stays; without a value it is a tombstone.
-* `Tally`: the sums that one instance of a board has added to a counter, and subtracted from it. Both only grow, and the
-  greater values stay. The counter is the sum of all tallies (a PN-counter).
+* `Note` is a last-writer-wins register under a key. The greater stamp wins, and a note without a value is a tombstone.
+* `Tally` holds the totals that one instance of a board has added to and subtracted from a counter. Both only grow, and
+  the greater values win. The counter is the sum of all tallies (a PN-counter).
 
-Each item has a fingerprint of 64 bits. A board keeps their exclusive or, the root, and the same for each of `BUCKETS`
-buckets: two boards with one root are the same.
+Each item has a 64-bit fingerprint. A board keeps the XOR of all fingerprints, called the root, and the XOR for each of
+`BUCKETS` buckets. Two boards with the same root are equal.
+
+Reference: P. Almeida, A. Shoker, C. Baquero, "Delta state replicated data types", JPDC 111 (2018); M. Shapiro et al.,
+"Conflict-free replicated data types", SSS 2011.
 """
 
 from __future__ import annotations
@@ -23,10 +25,10 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 Value = bytes | str | int | float | bool
-"""The types of a note's value: whole numbers have 64 bits, floats are finite."""
+"""The types of a note's value. Integers have 64 bits, and floats are finite."""
 BUCKETS = 64
 OVERHEAD = 64
-"""Bytes that an item is counted with beside its texts: no less than its numbers take on the wire."""
+"""The bytes that are added to an item's size for its numeric fields. They never need more on the wire."""
 MAX_WHOLE = (1 << 63) - 1
 MAX_LOGICAL = (1 << 32) - 1
 
@@ -40,7 +42,7 @@ class Stamp(NamedTuple):
 
 
 class Id(NamedTuple):
-    """Which item: a note by its key, with no actor; or a tally by its counter and actor."""
+    """Identifies a note by its key (with an empty actor), or a tally by its counter and actor."""
 
     name: str
     actor: str = ""
@@ -48,7 +50,7 @@ class Id(NamedTuple):
 
 @dataclass(frozen=True)
 class Note:
-    """The last that was written under a key. Without a value: it was deleted."""
+    """The latest value written under a key. A value of None marks a deletion."""
 
     key: str
     stamp: Stamp
@@ -56,12 +58,12 @@ class Note:
 
     @property
     def id(self) -> Id:
-        """Which item."""
+        """The item's id on a board."""
         return Id(self.key)
 
     @cached_property
     def spelled(self) -> bytes:
-        """The same bytes for the same note, and other bytes for another."""
+        """A canonical encoding, which is equal only for equal items."""
         wall_ms, logical, actor = self.stamp
         return _joined(
             b"n", self.key.encode(), struct.pack(">QQ", wall_ms, logical), actor.encode(), _spell(self.value)
@@ -69,11 +71,12 @@ class Note:
 
     @property
     def weight(self) -> int:
-        """Bytes, about: no less than on the wire."""
+        """The approximate size in bytes, which is at least the size on the wire."""
         return len(self.spelled) + OVERHEAD
 
     def merge(self, other: Note) -> Note:
-        """The later of two notes of one key. Of two values of one stamp, the greater: no honest actor has them."""
+        """Return the later of two notes for one key. For equal stamps, which no honest actor creates, the value
+        decides."""
         return max(self, other, key=lambda note: (note.stamp, _spell(note.value)))
 
 
@@ -88,21 +91,21 @@ class Tally:
 
     @property
     def id(self) -> Id:
-        """Which item."""
+        """The item's id on a board."""
         return Id(self.counter, self.actor)
 
     @cached_property
     def spelled(self) -> bytes:
-        """The same bytes for the same tally, and other bytes for another."""
+        """A canonical encoding, which is equal only for equal items."""
         return _joined(b"t", self.counter.encode(), self.actor.encode(), struct.pack(">QQ", self.plus, self.minus))
 
     @property
     def weight(self) -> int:
-        """Bytes, about: no less than on the wire."""
+        """The approximate size in bytes, which is at least the size on the wire."""
         return len(self.spelled) + OVERHEAD
 
     def merge(self, other: Tally) -> Tally:
-        """The greater value of each sum, so that nothing is counted less."""
+        """Return the maximum of each total, so that no count is lost."""
         return Tally(self.counter, self.actor, max(self.plus, other.plus), max(self.minus, other.minus))
 
 
@@ -110,12 +113,12 @@ Item = Note | Tally
 
 
 class Board:
-    """A board's state.
+    """The mergeable state of a board.
 
     Attributes:
-        root: exclusive or of all fingerprints; 0 for an empty board.
-        sums: the same for each bucket.
-        weight: bytes of all items, about.
+        root: The XOR of all fingerprints, which is 0 for an empty board.
+        sums: The XOR of the fingerprints in each bucket.
+        weight: The approximate size of all items, in bytes.
     """
 
     def __init__(self) -> None:
@@ -136,7 +139,7 @@ class Board:
     # -- merging ---------------------------------------------------------------------------------------------------
 
     def joined(self, item: Item) -> Item:
-        """The result of merging it with the item of the same id."""
+        """Return the result of merging an item with the stored item of the same id, without changing the board."""
         known = self._items.get(item.id)
         if known is None:
             return item
@@ -162,12 +165,12 @@ class Board:
         return True
 
     def merge_all(self, other: Board) -> None:
-        """Takes a whole board in."""
+        """Merge all items of another board."""
         for item in other:
             self.merge(item)
 
     def discard(self, which: Id) -> None:
-        """Forgets an item, which is no merge: another board may bring it back."""
+        """Remove an item locally. This is not a merge, so another board may bring the item back."""
         known = self._items.pop(which, None)
         if known is None:
             return
@@ -182,7 +185,7 @@ class Board:
     # -- reading ---------------------------------------------------------------------------------------------------
 
     def get(self, which: Id) -> Item | None:
-        """An item."""
+        """Return the item with this id, or None."""
         known = self._items.get(which)
         return known[0] if known else None
 
@@ -192,7 +195,7 @@ class Board:
         return item.value if isinstance(item, Note) else None
 
     def notes(self, prefix: str = "") -> dict[str, Value]:
-        """All that stands under keys that begin so, by key."""
+        """Return the values of all keys that start with `prefix`, sorted by key."""
         found = [item for item, _ in self._items.values() if isinstance(item, Note) and item.key.startswith(prefix)]
         return {note.key: note.value for note in sorted(found, key=lambda note: note.key) if note.value is not None}
 
@@ -211,7 +214,7 @@ class Board:
 
     @property
     def spelled(self) -> bytes:
-        """The whole board, the same bytes for the same board."""
+        """A canonical encoding of the whole board."""
         return _joined(*sorted(item.spelled for item in self))
 
     # -- comparing -------------------------------------------------------------------------------------------------
@@ -221,7 +224,7 @@ class Board:
         return self._buckets[number]
 
     def found(self, print_: int) -> Item | None:
-        """The item of a fingerprint."""
+        """Return the item with this fingerprint, or None."""
         which = self._buckets[print_ % BUCKETS].get(print_)
         return None if which is None else self.get(which)
 
@@ -231,7 +234,7 @@ class Board:
 
 
 def fingerprint(item: Item) -> int:
-    """64 bits of an item; equal for equal items."""
+    """Return a 64-bit hash of an item."""
     return int.from_bytes(blake2b(item.spelled, digest_size=8).digest(), "big")
 
 
@@ -245,7 +248,7 @@ def _joined(*parts: bytes) -> bytes:
 
 
 def _spell(value: Value | None) -> bytes:
-    """Bytes that tell values apart, those that Python takes for equal (1, 1.0, True) too."""
+    """Encode a value so that even values that Python considers equal (1, 1.0, True) differ."""
     if value is None:
         return b""
     if isinstance(value, bool):
@@ -258,11 +261,18 @@ def _spell(value: Value | None) -> bytes:
 
 
 class HybridClock:
-    """The clock of one actor.
+    """A hybrid logical clock, whose timestamps follow causal order and stay close to real time.
+
+    A note that is written after another note was read gets the greater stamp, whatever the nodes' clocks show. A
+    reading is at most `max_ahead_s` ahead of this node's clock, because greater stamps are rejected. Otherwise one
+    wrong clock would always win.
+
+    Reference: S. Kulkarni, M. Demirbas, D. Madappa, B. Avva, M. Leone, "Logical physical clocks", OPODIS 2014,
+    especially section 5.
 
     Args:
-        actor: the actor whose stamps it makes.
-        max_ahead_s: the most seconds by which another stamp may be ahead of this node's clock.
+        actor: The actor whose stamps it makes.
+        max_ahead_s: The most seconds by which another stamp may be ahead of this node's clock.
     """
 
     def __init__(self, actor: str, max_ahead_s: float) -> None:
@@ -271,10 +281,10 @@ class HybridClock:
         self._last = (0, 0)
 
     def next(self, wall: float) -> Stamp:
-        """A stamp greater than all that were made or heard.
+        """Return a stamp that is greater than all stamps created or received so far.
 
         Args:
-            wall: this node's clock, seconds since 1970. It may go back.
+            wall: This node's clock, seconds since 1970. It may jump backwards.
         """
         wall_ms, logical = self._last
         wall_now = max(0, int(wall * 1000.0))
@@ -285,9 +295,9 @@ class HybridClock:
         return Stamp(*self._last, self.actor)
 
     def credible(self, stamp: Stamp, wall: float) -> bool:
-        """Whether a stamp is not too far ahead. It may be accepted later, when it comes again."""
+        """Return whether a stamp is not too far ahead. A rejected stamp may be accepted when it arrives again later."""
         return stamp.wall_ms <= wall * 1000.0 + self._max_ahead_ms
 
     def hear(self, stamp: Stamp) -> None:
-        """Another's stamp, a credible one: later stamps will be greater."""
+        """Record a credible stamp from another actor, so that later stamps are greater."""
         self._last = max(self._last, (stamp.wall_ms, stamp.logical))

@@ -1,13 +1,14 @@
-"""Gossip of one board: decides which changes to send to which nodes, and finds the differences of two boards. Pure.
+"""The gossip state machine, which decides which changes to send to which nodes and reconciles two boards.
 
-Rumours and anti-entropy (A. Demers et al., "Epidemic algorithms for replicated database maintenance", PODC 1987). In
-each round a node sends new deltas to a few random nodes, which pass them on if they are new to them. It also compares
-its root with one of them. If the roots differ, the other node answers with the sums of its buckets, and gets the
-fingerprints of all items in the buckets that differ. Then each sends the items that the other lacks. No node keeps a
-record of what the others know, so the next comparison repairs every loss, repetition, delay and restart.
+It combines rumour spreading with anti-entropy (A. Demers et al., "Epidemic algorithms for replicated database
+maintenance", PODC 1987). In each round, a node sends new deltas to a few random nodes, which forward the deltas that
+are new to them. It also compares its root with one of these nodes. If the roots differ, the other node replies with the
+sums of its buckets, and receives the fingerprints of all items in the buckets that differ. Each side then sends the
+items that the other lacks. No node tracks what the others know, so the next comparison repairs any loss, duplication,
+delay or restart.
 
-Invariants: an accepted item is never replaced by one that was written before it; no message is larger
-than `message_bytes`, and none has more than `burst` in answer.
+An accepted item is never replaced by an earlier item. No message is larger than `message_bytes`, and no message causes
+more than `burst` replies.
 """
 
 from __future__ import annotations
@@ -29,27 +30,27 @@ SWEEPS = 100
 NOTICED_S = 1.0
 """The most seconds by which clocks may differ without a warning."""
 COMPLAINTS = 5
-"""How often a writer is told that its clock is ahead: one message may be lost."""
+"""How often a writer is warned that its clock is ahead. One warning could be lost."""
 PRINT_BYTES = 8
-"""Of a fingerprint on the wire."""
+"""The size of a fingerprint on the wire."""
 
 
 class Gossip:
-    """The gossip of one node.
+    """The gossip state machine of one node. It does no I/O.
 
     Args:
-        node: the node's name.
-        life: the node's epoch, which grows with each start.
-        config: the settings.
-        rng: the source of random numbers.
-        now: seconds of a monotonic clock.
+        node: The node's name.
+        life: The node's epoch, which grows with each start.
+        config: The settings.
+        rng: The source of random numbers.
+        now: Seconds of a monotonic clock.
 
     Attributes:
-        board: the items.
-        actor: the name under which this instance of the board counts. A later instance on the same node has another
+        board: The items.
+        actor: The name under which this instance of the board counts. A later instance on the same node has another
             one, because it does not know the tallies of this one.
-        refused_ahead: the number of received notes whose clock was too far ahead.
-        refused_full: the number of received items without room.
+        refused_ahead: The number of received notes whose clock was too far ahead.
+        refused_full: The number of received items for which the board had no space.
     """
 
     def __init__(self, node: str, life: int, config: BlackboardConfig, rng: late.Random, now: float) -> None:
@@ -72,21 +73,21 @@ class Gossip:
 
     @property
     def others(self) -> int:
-        """Other nodes of the team that are believed alive."""
+        """The number of other nodes of the team that are believed to be alive."""
         return len(self._others)
 
-    # -- for the service -------------------------------------------------------------------------------------------
+    # -- events and time -----------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
         """The time at which `tick` is due."""
         return self._at
 
     def tick(self, now: float, wall: float) -> list[Effect]:
-        """One round, if it is due. Rounds that were missed are not made up for.
+        """Run a gossip round if one is due. Missed rounds are not repeated.
 
         Args:
-            now: seconds, of a clock that only goes forward.
-            wall: seconds since 1970; it may go back.
+            now: Seconds of a monotonic clock.
+            wall: Seconds since 1970; it may jump backwards.
         """
         if now < self._at:
             return []
@@ -98,13 +99,13 @@ class Gossip:
         return list(self._beat())
 
     def handle(self, event: Event, now: float, wall: float) -> list[Effect]:
-        """One event.
+        """Apply an event, and return its effects.
 
         Raises:
-            BoardFull: this node would write more than the board may hold.
-            ValueError: a counter beyond 64 bits.
+            BoardFull: This node would write more than the board may hold.
+            ValueError: A counter would exceed 64 bits.
         """
-        del now  # nothing here depends on it
+        del now  # No event depends on the monotonic time.
         match event:
             case Packet():
                 return list(self._hear(event, wall))
@@ -141,7 +142,7 @@ class Gossip:
         deletes = isinstance(item, Note) and item.value is None
         if not deletes and not self._has_room(item, 1):
             raise BoardFull(
-                f"the board holds {len(self.board)} entries and {self.board.weight} bytes, of at most "
+                f"the board holds {len(self.board)} entries and {self.board.weight} bytes, and its limits are "
                 f"{self.config.max_entries} and {self.config.max_bytes}: delete some, which makes room after "
                 f"{self.config.forget_s:g} s, or raise max_entries= and max_bytes= on all nodes"
             )
@@ -238,8 +239,10 @@ class Gossip:
         yield from self._answer(packet.source, items, want)
 
     def _answer(self, to: str, items: Iterable[Item], want: list[int]) -> Iterator[Effect]:
-        """Packs items into as few messages as possible, `burst` at most, and then the requested fingerprints. Items
-        that are replaced by the sent ones can't be requested any more."""
+        """Send items in at most `burst` messages, and then request the fingerprints in `want`.
+
+        Items that the sent items replace can no longer be requested.
+        """
         for chunk, _ in zip(self._chunks(items), range(self.config.burst), strict=False):
             yield Send(to, self._packet(kind=PacketKind.ITEMS, items=chunk))
         if want:
@@ -257,7 +260,7 @@ class Gossip:
         if chunk:
             yield chunk
 
-    # -- taking in -------------------------------------------------------------------------------------------------
+    # -- merging received items ----------------------------------------------------------------------------------------
 
     def _take(self, item: Item, wall: float) -> bool:
         """Merges a received item, unless it is refused. Returns whether the board has changed."""
@@ -272,7 +275,7 @@ class Gossip:
                 return False
             self._clock.hear(item.stamp)
             if self._forgettable(item, wall) and board.note(item.key) is None:
-                return False  # it deletes nothing here, and would come back for ever
+                return False  # This old tombstone deletes nothing here, and would otherwise circulate forever.
         joined = board.joined(item)
         if joined.weight > self.config.message_bytes or not self._has_room(joined, SLACK):
             self.refused_full += 1
@@ -286,18 +289,19 @@ class Gossip:
     def _forgettable(self, note: Note, wall: float) -> bool:
         return note.value is None and note.stamp.wall_ms < (wall - self.config.forget_s) * 1000.0
 
-    # -- news ------------------------------------------------------------------------------------------------------
+    # -- changes to spread ---------------------------------------------------------------------------------------------
 
     def _tell(self, which: Id) -> None:
-        self._news.pop(which, None)  # the newest last
+        self._news.pop(which, None)  # Move it to the end of the queue.
         self._news[which] = self.config.rounds(len(self._others) + 1)
 
     def _stands(self, item: Item) -> bool:
-        """Whether the item is here as it was heard: a sender that is behind has not heard the news."""
+        """Return whether the received item equals the stored item. If it is older, the sender still lacks the
+        change."""
         mine = self.board.get(item.id)
         return mine is not None and mine.spelled == item.spelled
 
     def _told(self, which: Id) -> None:
         left = self._news.pop(which, 0) - 1
         if left > 0:
-            self._news[which] = left  # the others are next in turn
+            self._news[which] = left  # Move it to the end, so that other changes are sent first.

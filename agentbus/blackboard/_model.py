@@ -1,4 +1,4 @@
-"""The events, messages and effects of a board. Frozen values."""
+"""The immutable events, packets and effects of the gossip state machine."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ class Packet:
     """One message between two boards.
 
     Attributes:
-        source, life: the sending node, and its epoch.
-        items: deltas: new items (`BEAT`), or those that the receiver lacks (`ITEMS`).
-        root: the sender's root, to compare; None: do not compare.
-        sums: the sums of all buckets (`BUCKETS`).
-        opened: the numbers of buckets that differ (`HAVE`).
-        have: the fingerprints of all items that the sender has in those.
-        want: the fingerprints of items that the sender lacks (`ITEMS`).
-        ahead_ms: the milliseconds by which the receiver's clock is ahead, if its notes are refused for that.
+        source, life: The sending node, and its epoch.
+        items: Deltas: new items (`BEAT`), or those that the receiver lacks (`ITEMS`).
+        root: The sender's root, to compare; None: do not compare.
+        sums: The sums of all buckets (`BUCKETS`).
+        opened: The numbers of buckets that differ (`HAVE`).
+        have: The fingerprints of all items that the sender has in those.
+        want: The fingerprints of items that the sender lacks (`ITEMS`).
+        ahead_ms: The milliseconds by which the receiver's clock is ahead, if its notes are refused for that.
     """
 
     kind: PacketKind
@@ -54,7 +54,7 @@ class Put(NamedTuple):
 
 
 class Add(NamedTuple):
-    """Event: this node adds to a counter, or takes from it."""
+    """Event: this node adds to or subtracts from a counter."""
 
     counter: str
     amount: int
@@ -77,21 +77,20 @@ class Send(NamedTuple):
 
 
 class Changed(NamedTuple):
-    """Effect: there is another note under a key, or none any more."""
+    """Effect: the note under a key has changed or was deleted."""
 
     key: str
 
 
 class Outdone(NamedTuple):
-    """Effect: a note of this node does not count, because another note has a later time stamp, which is `ahead_s`
-    seconds ahead of this node's clock."""
+    """Effect: this node's note was overwritten by a note whose stamp is `ahead_s` seconds ahead of the local clock."""
 
     key: str
     ahead_s: float
 
 
 class Ahead(NamedTuple):
-    """Effect: another node refuses the notes of this one, whose clock is `ahead_s` seconds ahead of its own."""
+    """Effect: another node rejects this node's notes, because this node's clock is `ahead_s` seconds ahead."""
 
     node: str
     ahead_s: float
@@ -102,18 +101,18 @@ Effect = Send | Changed | Outdone | Ahead
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Status:
-    """How much is on a board, and how it is kept.
+    """The size of a board, and statistics of its gossip.
 
     Attributes:
-        node, team: whose.
-        root: 64 bits; equal to another node's when both boards are the same.
-        notes, deleted, tallies: entries of each kind.
-        bytes: of all, about.
-        others: nodes of the team that are believed alive.
-        messages_sent, bytes_sent: gossip, without frames.
-        refused_ahead: notes that came from a clock too far ahead; each time that they came.
-        refused_full: entries that others wrote and this board had no room for; each time that they came.
-        malformed: messages that made no sense.
+        node, team: The names of the board's node and team.
+        root: A 64-bit hash, which is equal on nodes whose boards are equal.
+        notes, deleted, tallies: The number of entries of each kind.
+        bytes: The approximate size of all entries.
+        others: The number of other nodes of the team that are believed to be alive.
+        messages_sent, bytes_sent: The gossip traffic, without frame overhead.
+        refused_ahead: How often a note was rejected because its clock was too far ahead.
+        refused_full: How often another node's entry was rejected because this board was full.
+        malformed: The number of invalid messages.
     """
 
     node: str

@@ -1,4 +1,4 @@
-"""A policy's access to its team's board. It is open as long as the policy shares its knowledge."""
+"""Read, write and watch a team's board on behalf of a policy, for as long as the policy shares its knowledge."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ._model import Add, Put
 
 
 class BoardHost(Protocol):
-    """The board's side of a seat."""
+    """The part of a `Blackboard` that a `Seat` uses."""
 
     @property
     def machine(self) -> Gossip:
@@ -25,30 +25,24 @@ class BoardHost(Protocol):
         ...
 
     def write(self, event: Put | Add) -> None:
-        """Something that this node writes."""
+        """Apply a local write."""
         ...
 
     def follow(self, prefix: str, check: Callable[[], None]) -> Watch:
-        """Tells of changes from now on."""
+        """Start watching the notes whose keys start with `prefix`."""
         ...
 
 
 class Seat:
-    """The access of one behavior of an agent to the board. Each call checks whether it is open.
+    """Gives one behavior of an agent access to the board. Get a seat from `Blackboard.seat`.
 
-    Args:
-        host: returns the board; it may be another instance later.
-        agent: the agent.
-        behavior: the method with the policy.
-
-    Raises:
-        AgentNotFound: no method of that name has a policy.
+    Each call checks that the behavior's policy still shares its knowledge.
     """
 
     __slots__ = ("_agent", "_behavior", "_host")
 
     def __init__(self, host: Callable[[], BoardHost], agent: Agent, behavior: str) -> None:
-        agent.policy(behavior)  # raises if there is none; it is read at each call, because a restart replaces it
+        agent.policy(behavior)  # Fail early. Each call looks up the policy again, because a restart replaces it.
         self._host = host
         self._agent = agent
         self._behavior = behavior
@@ -64,18 +58,18 @@ class Seat:
     # -- notes -----------------------------------------------------------------------------------------------------
 
     def put(self, key: str, value: Value) -> None:
-        """Writes a note; the last one under a key stays.
+        """Write a note. The last write to a key wins.
 
         Args:
-            key: any text, 256 bytes at most.
-            value: bytes, text, a whole number of 64 bits, a finite float, or a truth value.
+            key: Any string of at most 256 bytes.
+            value: Bytes, a string, a 64-bit integer, a finite float or a bool.
 
         Raises:
-            NotSharing: the seat is closed.
-            BoardFull: there is no room.
-            PayloadTooLarge: the value is larger than `max_value_bytes`.
-            ValueError, TypeError: a key or a value that can't be written.
-            NotConnected: the board has not started.
+            NotSharing: The seat is closed.
+            BoardFull: There is no room.
+            PayloadTooLarge: The value is larger than `max_value_bytes`.
+            ValueError, TypeError: A key or a value that can't be written.
+            NotConnected: The board has not started.
         """
         host = self._here()
         host.write(Put(_name(key, "key"), _value(key, value, host.machine.config.max_value_bytes)))
@@ -99,16 +93,17 @@ class Seat:
     # -- counters --------------------------------------------------------------------------------------------------
 
     def add(self, counter: str, amount: int = 1) -> None:
-        """Adds to a counter; a negative amount takes from it. Whole numbers only: a sum of floats would depend on the
-        order.
+        """Add to a counter, or subtract a negative amount.
+
+        Only integers are allowed, because a sum of floats would depend on the order.
 
         Raises:
-            NotSharing, BoardFull, NotConnected: as `put`.
-            ValueError, TypeError: a name or an amount that can't be counted.
+            NotSharing, BoardFull, NotConnected: As `put`.
+            ValueError, TypeError: The name or the amount is not valid.
         """
         host = self._here()
         if isinstance(amount, bool) or not isinstance(amount, int):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise TypeError(f"blackboard: the counter {counter!r}: {amount!r} is no whole number")
+            raise TypeError(f"blackboard: the counter {counter!r}: {amount!r} is not an integer")
         host.write(Add(_name(counter, "counter"), amount))
 
     def count(self, counter: str) -> int:
@@ -119,7 +114,7 @@ class Seat:
         """All counters, by name. Raises `NotSharing`, `NotConnected`."""
         return self._board().counts()
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     @property
     def _whose(self) -> str:
@@ -158,33 +153,29 @@ def _value(key: str, value: object, most: int) -> Value:
         case int() if not -MAX_WHOLE <= value <= MAX_WHOLE:
             raise ValueError(f"blackboard: {key!r}: {value} has more than 64 bits: write it as text")
         case float() if not isfinite(value):
-            raise ValueError(f"blackboard: {key!r}: {value} is no finite number")
+            raise ValueError(f"blackboard: {key!r}: {value} is not a finite number")
         case int() | float():
             return value
         case str() | bytes():
             size = len(value.encode() if isinstance(value, str) else value)
             if size > most:
                 raise PayloadTooLarge(
-                    f"blackboard: {key!r}: {size} bytes, of at most {most}: put it into a Bucket of agentbus.storage, "
+                    f"blackboard: {key!r}: the value has {size} bytes, but at most {most} are allowed: "
+                    "put it into a Bucket of agentbus.storage, "
                     "and its key here"
                 )
             return value
         case _:
-            raise TypeError(
-                f"blackboard: {key!r}: {type(value).__name__}: write bytes, text, a number or a truth value"
-            )
+            raise TypeError(f"blackboard: {key!r}: {type(value).__name__}: use bytes, str, int, float or bool")
 
 
 class Watch:
-    """The changes under a prefix. An async context manager, and an async iterator that ends with its board.
+    """An async context manager and iterator over the changes under a prefix. Get one from `Seat.watch`.
 
-    Each change is ``(key, value)``; the value None means a deletion.
+    Each change is ``(key, value)``, and the value None means a deletion. The iteration ends when the board stops.
 
-    Args:
-        prefix: the beginning of the keys.
-        read: returns the value of a key.
-        check: raises if the reader may not read (any more).
-        leave: called when it ends.
+    Changes to one key are coalesced, so at most one change for each note is buffered. The final value of a key is
+    always delivered at least once.
     """
 
     def __init__(
@@ -214,7 +205,7 @@ class Watch:
         return self
 
     async def __anext__(self) -> tuple[str, Value | None]:
-        """The next change; waits for it without a limit. Raises `NotSharing` if the seat is closed then."""
+        """Wait for the next change without a timeout. Raises `NotSharing` if the seat is closed by then."""
         while not self._waiting:
             if self._over:
                 raise StopAsyncIteration
@@ -226,7 +217,8 @@ class Watch:
         return key, self._read(key)
 
     async def next(self, *, timeout_s: float) -> tuple[str, Value | None] | None:
-        """The next change, or None if none comes within `timeout_s` seconds, or ever. Raises `NotSharing`."""
+        """Return the next change, or None after `timeout_s` seconds or when the watch has ended. Raises
+        `NotSharing`."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await anext(self, None)
@@ -234,13 +226,13 @@ class Watch:
             return None
 
     def tell(self, key: str) -> None:
-        """A note has changed."""
+        """Record that the note under this key has changed."""
         if key.startswith(self._prefix):
             self._waiting[key] = None
             self._came.set()
 
     def close(self) -> None:
-        """Ends it. Waiting changes can still be read. A second call does nothing."""
+        """End the watch. Buffered changes can still be read, and a second call does nothing."""
         self._over = True
         self._came.set()
         self._leave(self)

@@ -1,4 +1,4 @@
-"""The agent `Blackboard`: one on each node of a team, under the team's name."""
+"""The `Blackboard` agent, which runs on each node of a team under the team's name."""
 
 from __future__ import annotations
 
@@ -21,24 +21,23 @@ from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Stat
 from ._policy_access import Seat, Watch
 
 PATIENCE_S = 0.1
-"""The longest wait of a tick, seconds, and so the longest delay of the agent's end."""
+"""The longest wait in a tick, in seconds, which also limits how long stopping the agent takes."""
 FRAME_BYTES = 4_096
-"""Bytes of the broker's largest message that are left for the frame."""
+"""The bytes of the broker's largest message that are reserved for the frame."""
 MAX_WARNED = 1_024
-"""Nodes of whose clocks it is said once."""
+"""The maximum number of nodes for which a clock warning is logged."""
 NOT_STARTED = "the blackboard has not started: host it on the node, before the agents that use it"
 
 
 class Blackboard(Agent):
-    """Shares notes and counters among the agents of a team, with a copy on each node. Of a note, the last one written
-    stays.
+    """Shares notes and counters among the agents of a team, with a replica on each node. The last write to a note wins.
 
     The name of the agent is the name of the team, as in ``agents={"couriers": Blackboard(), "anna": Courier(...)}``.
-    Boards of one name exchange their changes. Host it beside `agentbus.membership.Membership`, which finds the other
-    nodes. Agents read and write through a `seat`.
+    Boards with the same name exchange their changes. Host it beside `agentbus.membership.Membership`, which finds the
+    other nodes. Agents read and write through a `seat`.
 
     Args:
-        config: the settings, the same for all boards of a team. By default `lan()`.
+        config: The settings, the same for all boards of a team. By default `lan()`.
     """
 
     version = "1.0.0"
@@ -48,21 +47,24 @@ class Blackboard(Agent):
         self.config = config or lan()
         self._machine: Gossip | None = None
         self._ctx: Context | None = None
-        self._watches: dict[Watch, None] = {}  # in the order of their beginning
+        self._watches: dict[Watch, None] = {}  # Ordered by creation.
         self._nodes: list[str] = []
-        self._ahead: set[str] = set()  # nodes that have been warned of
-        self._told_ahead: set[str] = set()  # nodes that have said that this one's clock is ahead
+        self._ahead: set[str] = set()  # Nodes whose clock we have logged as ahead.
+        self._told_ahead: set[str] = set()  # Nodes that have reported our clock as ahead.
         self._messages = self._bytes = self._malformed = 0
 
-    # -- for other agents of this node -----------------------------------------------------------------------------
+    # -- for other agents of this node ---------------------------------------------------------------------------------
 
     def seat(self, agent: Agent, behavior: str) -> Seat:
-        """The access of one of an agent's policies, by its method's name: open while ``agent.policy(behavior).shares``.
-        It may be made before the board has started. Raises `AgentNotFound`: there is no such policy."""
+        """Return a seat for the policy of an agent's behavior, which is given by its method name.
+
+        The seat is open while ``agent.policy(behavior).shares`` is true, and may be created before the board has
+        started. Raises `AgentNotFound` if there is no such policy.
+        """
         return Seat(self._present, agent, behavior)
 
     def status(self) -> Status:
-        """How much is on the board, and how it is kept. Raises `NotConnected` before it has started."""
+        """Return the board's size and gossip statistics. Raises `NotConnected` before the agent has started."""
         machine, ctx = self.machine, self._here()
         deleted = len(machine.board.deleted)
         tallies = sum(1 for item in machine.board if item.id.actor)
@@ -97,12 +99,12 @@ class Blackboard(Agent):
         return self.machine.board
 
     def write(self, event: Put | Add) -> None:
-        """Something that this node writes. Raises as `Gossip.handle`."""
+        """Apply a local write. Raises the same errors as `Gossip.handle`."""
         ctx = self._here()
         self._tell(self.machine.handle(event, ctx.now(), ctx.clock()))
 
     def follow(self, prefix: str, check: Callable[[], None]) -> Watch:
-        """Tells of changes from now on."""
+        """Start watching the notes whose keys start with `prefix`."""
         watch = Watch(prefix, self.board.note, check, self._unfollow)
         self._watches[watch] = None
         return watch
@@ -114,7 +116,7 @@ class Blackboard(Agent):
 
     @on_start
     async def wake(self, ctx: Context) -> None:
-        """Makes the machine."""
+        """Create the state machine, with limits that fit the broker's largest message."""
         self._ctx = ctx
         room = ctx.transport.max_payload - FRAME_BYTES
         config = replace(
@@ -126,7 +128,7 @@ class Blackboard(Agent):
 
     @every(0.001, immediately=True)
     async def act(self, ctx: Context) -> None:
-        """One step: waits until the next round is due, and makes it."""
+        """Wait until the next gossip round is due, and run it."""
         machine = self.machine
         await asyncio.sleep(min(PATIENCE_S, max(0.0, machine.next_deadline() - ctx.now())))
         if machine.next_deadline() <= ctx.now():
@@ -135,11 +137,13 @@ class Blackboard(Agent):
 
     @on(BoardGossip, topic="{agent}.{node}", mailbox=1_024, overflow="drop_oldest")
     async def hear(self, message: BoardGossip, ctx: Context) -> None:
-        """A packet for this node's board."""
+        """Process a gossip packet for this node's board."""
         packet = decode(message)
         if packet is None or packet.life != ctx.sender_epoch or ctx.sender != ctx.me:
             self._malformed += 1
-            ctx.log.debug("a packet of another version, or in another's name", source=message.source, sender=ctx.sender)
+            ctx.log.debug(
+                "ignored a packet with an unknown version or a wrong sender", source=message.source, sender=ctx.sender
+            )
             return
         machine = self.machine
         ahead = machine.refused_ahead
@@ -154,7 +158,7 @@ class Blackboard(Agent):
         for effect in effects:
             if isinstance(effect, Outdone):
                 ctx.log.warning(
-                    "a note of this node does not count: another was written by a clock that was ahead: write it again",
+                    "a note of this node was overwritten by a node whose clock was ahead; write it again",
                     key=effect.key,
                     ahead_s=round(effect.ahead_s, 1),
                 )
@@ -163,7 +167,7 @@ class Blackboard(Agent):
             ):
                 self._told_ahead.add(effect.node)
                 ctx.log.warning(
-                    "the notes of this node are not taken elsewhere: its clock is ahead of theirs: set the clocks",
+                    "other nodes reject the notes of this node because its clock is ahead; set the clocks",
                     by=effect.node,
                     ahead_s=round(effect.ahead_s, 1),
                 )
@@ -176,11 +180,11 @@ class Blackboard(Agent):
 
     @on_stop
     async def leave(self, ctx: Context) -> None:
-        """Ends the watches."""
+        """Close all watches."""
         for watch in list(self._watches):
             watch.close()
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     def _present(self) -> Blackboard:
         return cast("Blackboard", present(self))
@@ -199,7 +203,7 @@ class Blackboard(Agent):
 
     async def _carry_out(self, effects: list[Effect], ctx: Context) -> None:
         self._tell(effects)
-        speak = self._ctx or ctx  # answers count no further hop, because gossip has no end
+        speak = self._ctx or ctx  # Gossip never ends, so replies must not increase the hop count.
         for effect in effects:
             if isinstance(effect, Send):
                 message = encode(effect.packet)

@@ -1,11 +1,13 @@
-"""The audit log: append-only, with a Merkle tree, signed checkpoints, witnesses and offline audits, so that nobody can
-rewrite it unnoticed. The escrow ledger, which keeps money, is in `agentbus.market`.
+"""A tamper-evident, append-only audit log, with a Merkle tree, signed checkpoints, witnesses and offline audits.
 
-* keep a log: `Ledger`, `LedgerConfig`, on a `Folder` or `InBucket`; `Record`, `Kind`
-* choose what is recorded: `Rules`, `Rule`, `Keep`
-* cosign other logs: `Witness`, `Evidence`
-* keys: `Signer`, `Ed25519`, `Signing`, `Key`, `COSIGNATURE`
-* audit: `download`, `verify`, `Report`, `Finding`, `Reader`, `read_record`; `is_fork`, `open_checkpoint`
+The escrow ledger, which holds money, is in `agentbus.market`.
+
+* To keep a log, host a `Ledger` (see `LedgerConfig`) on a `Folder` or `InBucket`. It stores a `Record` for each event.
+* To choose what is recorded, use `Rules`, `Rule`, `Kind` and `Keep`.
+* To cosign the logs of others, host a `Witness`. It collects `Evidence` of conflicting checkpoints.
+* Keys are described by `Signer`, `Ed25519`, `Signing`, `Key` and `COSIGNATURE`.
+* To audit a log, call `download` and `verify`, which returns a `Report` with a `Finding` for each fault.
+* To inspect a log, use `Reader`, `read_record`, `open_checkpoint` and `is_fork`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Converts the audit log's records to protobuf and back. Also gives its services their request types."""
+"""Convert audit records to and from protobuf, and export the request types of the ledger's agents."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ __all__ = [
 ]
 
 LONGEST = 1000
-"""Characters of a word in a record that has to be mended."""
+"""The length to which string fields are clipped in a record with invalid Unicode."""
 SHORT = 100
-"""Of one in a record that is too long."""
+"""The length to which string fields are clipped in an oversized record."""
 ROOM = 4000
-"""Bytes of all that is not payload."""
+"""The maximum size of a record without its payload, in bytes."""
 WORDS = ("agent", "node", "peer", "subject", "type", "message_id", "outcome", "cause", "first")
 
 SPOKEN: Mapping[str, type[Message]] = {full_name(kind): kind for kind in (Part, ToolResult)}
-"""The types of answers in parts that get one record each."""
+"""The types of streaming replies whose chunks are combined into one record."""
 
 _TO_WIRE = {
     Kind.SENT: wire.LEDGER_KIND_SENT,
@@ -60,11 +60,11 @@ _FROM_OUTCOMES = {number: outcome for outcome, number in _OUTCOMES.items()}
 
 
 def write_record(record: Record, size: int = 0, digest: bytes = b"", payload: bytes = b"") -> bytes:
-    """A record as it is hashed and stored: fields in the order of their numbers, none twice, no maps.
+    """Encode a record for hashing and storage, with its fields in numerical order and no duplicates or maps.
 
     Args:
-        record: the record, without its payload.
-        size, digest, payload: of the payload.
+        record: The record, without its payload.
+        size, digest, payload: The payload's size, digest and bytes.
     """
     message = LedgerRecord()
     message.at_us = record.at_us
@@ -72,7 +72,7 @@ def write_record(record: Record, size: int = 0, digest: bytes = b"", payload: by
     try:
         message.agent = record.agent
         message.node = record.node
-        if record.peer:  # it takes less time than to set an empty one
+        if record.peer:  # This check is faster than setting an empty field.
             message.peer = record.peer
         message.subject = record.subject
         message.type = record.type
@@ -82,7 +82,7 @@ def write_record(record: Record, size: int = 0, digest: bytes = b"", payload: by
         if record.cause:
             message.cause = record.cause
             message.first = record.first
-    except ValueError:  # a lone surrogate, which protobuf refuses
+    except ValueError:  # Protobuf refuses lone surrogates.
         for name in WORDS:
             setattr(message, name, clip(getattr(record, name), LONGEST))
     if size:
@@ -90,7 +90,7 @@ def write_record(record: Record, size: int = 0, digest: bytes = b"", payload: by
         message.digest = digest
         message.payload = payload
     entry = message.SerializeToString()
-    if len(entry) - len(payload) > ROOM:  # words from elsewhere can be long: there is always room for what matters
+    if len(entry) - len(payload) > ROOM:  # Strings from other nodes can be long, and the record must still fit.
         for name in WORDS:
             setattr(message, name, clip(getattr(record, name), SHORT))
         entry = message.SerializeToString()
@@ -98,7 +98,7 @@ def write_record(record: Record, size: int = 0, digest: bytes = b"", payload: by
 
 
 def read_record(entry: bytes) -> Record:
-    """The record that these bytes are. Raises `LedgerInvalid`."""
+    """Decode a record. Raises `LedgerInvalid`."""
     try:
         message = LedgerRecord.FromString(entry)
     except DecodeError as error:
@@ -125,10 +125,12 @@ def read_record(entry: bytes) -> Record:
 
 
 def join_parts(type_name: str, parts: Sequence[bytes]) -> bytes:
-    """An answer in parts as one message of their type, which is in `SPOKEN`: with the whole text, and the names of all
-    tools and approvals."""
+    """Combine the chunks of a streaming reply into one message, with the whole text and all tool and approval names.
+
+    The type must be in `SPOKEN`.
+    """
     kind = SPOKEN[type_name]
-    whole = kind.FromString(b"".join(parts))  # of a field that several parts have, this is the last value
+    whole = kind.FromString(b"".join(parts))  # The last chunk that sets a field wins.
     said: defaultdict[str, list[str]] = defaultdict(list)
     for part in parts:
         for field, value in kind.FromString(part).ListFields():
@@ -140,10 +142,9 @@ def join_parts(type_name: str, parts: Sequence[bytes]) -> bytes:
 
 
 def to_outcome(outcome: Outcome) -> wire.CosignOutcome:
-    """As it travels."""
     return _OUTCOMES[outcome]
 
 
 def from_outcome(number: wire.CosignOutcome) -> Outcome:
-    """A witness's answer. An unknown one counts as a refusal."""
+    """Decode a witness's answer. An unknown value counts as a refusal."""
     return _FROM_OUTCOMES.get(number, Outcome.INCONSISTENT)

@@ -1,8 +1,9 @@
-"""A log's files on a disk: written whole or not at all, synced, and a journal that survives `kill -9` and power cuts.
+"""Store a log's files on disk, with atomic writes and a journal that survives `kill -9` and power failures.
 
-The journal consists of segments, ``journal/FIRST``, and each segment of batches: length and CRC-32, four bytes each,
-little-endian, and a bundle of records. A batch is acknowledged after it was synced. So an incomplete batch at the end
-of the last segment was not acknowledged, and is cut off when the log is opened.
+The journal consists of segments named ``journal/FIRST``, and each segment consists of batches. A batch is a length and
+a CRC-32 (four bytes each, little-endian), followed by a bundle of records. A batch is acknowledged only after it has
+been synced. An incomplete batch at the end of the last segment was therefore never acknowledged, and is truncated when
+the log is opened.
 """
 
 from __future__ import annotations
@@ -28,33 +29,33 @@ from ._store import JOURNAL, Batch
 from ._tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 SYNCS = 8
-"""Files that are synced at once if `syncfs` can't be used."""
+"""The number of files that are synced in parallel if `syncfs` cannot be used."""
 SEGMENT = 64 << 20
-"""Bytes after which a new file of the journal begins."""
+"""The size in bytes after which a new journal segment starts."""
 MAX_SEGMENT = 1 << 31
 SEARCHED = 1 << 31
-"""Bytes that are read at most to tell an incomplete batch from an altered one."""
+"""The maximum number of bytes that are read to distinguish an incomplete batch from an altered batch."""
 LOCK = "lock"
 TEMPORARY = ".new"
 _HEAD = struct.Struct("<II")
 MAX_FILE = max(MAX_NOTE, WIDTH * (MAX_ENTRY + 2))
-"""Bytes of a note, a tile or a bundle."""
+"""The maximum size of a note, a tile or a bundle."""
 TOLD_SINCE = (5, 8)
 TRUSTED = frozenset({"ext4", "xfs"})
-"""File systems whose `syncfs` does what `fsync` of each file does. One in user space need not be told of it at all."""
+"""File systems on which `syncfs` is equivalent to `fsync` on each file. A FUSE file system may never see the call."""
 MOUNTS = Path("/proc/self/mountinfo")
 
 
 class LogDirectory:
-    """The files below one folder.
+    """Blocking, thread-safe access to the files and the journal in a log's folder.
 
     Args:
-        root: the folder; made when it is missing.
-        sync: whether to wait until data is on the disk. Without that, a power cut can lose or damage data; a killed
+        root: The folder, which is created if it is missing.
+        sync: Whether to wait until data is on the disk. Without that, a power cut can lose or damage data; a killed
             process can't.
 
     Attributes:
-        torn: bytes of the incomplete batch at the journal's end, when it was read last.
+        torn: The size of the incomplete batch that the last read found at the end of the journal.
     """
 
     def __init__(self, root: Path, *, sync: bool = True) -> None:
@@ -62,20 +63,20 @@ class LogDirectory:
         self.torn = 0
         self._sync = sync
         self._lock: int | None = None
-        self._segment: int | None = None  # the open file
-        self._length = 0  # of it, as far as it was acknowledged
-        self._damaged = False  # whether more may stand in it than that
-        self._files = threading.Lock()  # a cancelled caller's write may still run when the next begins
+        self._segment: int | None = None  # The descriptor of the open segment.
+        self._length = 0  # The acknowledged length of that segment.
+        self._damaged = False  # Whether the segment may have data beyond that length.
+        self._files = threading.Lock()  # A cancelled caller's write may still run when the next starts.
         self._journal = threading.Lock()
         self._pool = ThreadPoolExecutor(SYNCS, thread_name_prefix="ledger-sync")
-        self._unsettled: list[Path] = []  # what was put since the last `settle`
-        self._folder: int | None = None  # the root, open: what fails to reach the disk from then on is told to it
+        self._unsettled: list[Path] = []  # The files written since the last `settle`.
+        self._folder: int | None = None  # The open root folder. `syncfs` reports write errors since it was opened.
         self._sync_at_once = None
 
     def open(self) -> None:
-        """Locks the folder for this process. Raises `LedgerInvalid` if another has it."""
+        """Lock the folder for this process. Raises `LedgerInvalid` if another process has locked it."""
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self.turn_journal()  # of a life that ended without closing: what it wrote is read anew
+        self.turn_journal()  # An earlier run may have ended without `close`, so its segment is read again.
         if self._lock is not None:
             return
         try:
@@ -92,14 +93,15 @@ class LogDirectory:
         self.turn_journal()
         with self._files:
             self._pool.shutdown(wait=True)
-            self._pool = ThreadPoolExecutor(SYNCS, thread_name_prefix="ledger-sync")  # its threads begin when needed
+            # It starts threads only on demand.
+            self._pool = ThreadPoolExecutor(SYNCS, thread_name_prefix="ledger-sync")
             for descriptor in (self._lock, self._folder):
                 if descriptor is not None:
                     os.close(descriptor)
             self._lock = self._folder = None
 
     def is_written(self) -> bool:
-        """Whether a process writes here now."""
+        """Return whether a process has the log open for writing."""
         try:
             descriptor = os.open(self.root / LOCK, os.O_RDONLY)
         except OSError:
@@ -128,12 +130,12 @@ class LogDirectory:
         """Writes files, each completely or not at all. They are safe from a power cut after `settle` has returned."""
         made: set[Path] = set()
         for file in files:
-            with self._files, _failing(self.root):  # one by one: nobody waits here for all of them
+            with self._files, _failing(self.root):  # Lock for each file, so that other callers do not wait for all.
                 self._put(file, made, sync=False)
                 self._unsettled.append(self.root / file[0])
 
     def settle(self) -> None:
-        """Waits until all files that were put are on the disk. Raises `StorageFailed`: put all of them again."""
+        """Wait until all files from `put` are on disk. After `StorageFailed`, the caller must put all of them again."""
         with self._files, _failing(self.root):
             unsettled, self._unsettled = self._unsettled, []
             if not unsettled or not self._sync:
@@ -178,11 +180,11 @@ class LogDirectory:
                         target.parent.rmdir()
 
     def paths(self) -> list[str]:
-        """All files below the folder but its lock, in order."""
+        """Return the sorted paths of all files below the folder, except the lock file."""
         found: list[str] = []
         folders = [self.root]
-        while folders:  # a loop: of folders in folders there may be more than Python calls within calls
-            with suppress(OSError), os.scandir(folders.pop()) as entries:  # what is removed meanwhile is passed over
+        while folders:  # Folders may be nested deeper than Python's recursion limit.
+            with suppress(OSError), os.scandir(folders.pop()) as entries:  # Skip folders that have been removed.
                 for entry in entries:
                     if entry.is_dir(follow_symlinks=False):
                         folders.append(Path(entry.path))
@@ -193,7 +195,8 @@ class LogDirectory:
     # -- the journal -----------------------------------------------------------------------------------------------
 
     def append(self, first: int, entries: Sequence[bytes]) -> None:
-        """Adds a batch to the journal. Raises `StorageFailed`: it was not added, and the next call removes its rest."""
+        """Append a batch to the journal. After `StorageFailed`, the batch is not added, and the next call removes
+        its remains."""
         content = encode_bundle(entries)
         with self._journal, _failing(self.root):
             if self._segment is not None and self._length >= SEGMENT:
@@ -224,11 +227,11 @@ class LogDirectory:
         return sorted((int(path.name), path) for path in found if path.name.isdecimal())
 
     def journal(self, *, mend: bool = True) -> list[Batch]:
-        """The journal's batches. An incomplete end is cut off, or with `mend=False` left out.
+        """Read the journal's batches. An incomplete end is truncated, or only skipped with ``mend=False``.
 
         Raises:
-            LedgerInvalid: a batch before the last is damaged.
-            FileNotFoundError: the log's writer deleted a segment while it was read.
+            LedgerInvalid: A batch before the last is damaged.
+            FileNotFoundError: The log's writer deleted a segment while it was read.
         """
         segments = self.segments()
         batches: list[Batch] = []
@@ -249,14 +252,14 @@ class LogDirectory:
         return batches
 
     def turn_journal(self) -> None:
-        """The next batch begins a segment."""
+        """Make the next batch start a new segment."""
         with self._journal:
             if self._segment is not None:
                 os.close(self._segment)
                 self._segment = None
 
     def drop_journal(self, before: int) -> None:
-        """Forgets the segments that begin before this record."""
+        """Delete the segments that start before this record."""
         for first, path in self.segments():
             if first < before:
                 path.unlink(missing_ok=True)
@@ -282,8 +285,10 @@ def _batches(first: int, content: bytes) -> tuple[list[Batch], int]:
 
 
 def _goes_on(content: bytes, at: int) -> bool:
-    """Whether a complete batch follows the damaged one, which then was altered and not interrupted. If there are too
-    many places to search, that is assumed, too, so that no acknowledged record is cut off."""
+    """Return whether a complete batch follows a damaged batch, which shows an alteration and not an interrupted write.
+
+    If the search is too long, the result is also True, so that no acknowledged record is truncated.
+    """
     view, left = memoryview(content), SEARCHED
     for begin in range(at + 1, len(content) - _HEAD.size):
         length, check = _HEAD.unpack_from(content, begin)
@@ -311,10 +316,10 @@ def _failing(root: Path) -> Generator[None]:
 
 
 def content_of(path: Path, most: int = MAX_FILE) -> bytes:
-    """The file's content. Refuses pipes, which could block for ever, and files that are too long for the memory.
+    """Read an untrusted file. Pipes, which could block forever, and oversized files are refused.
 
     Raises:
-        OSError: it can't be read, is no file, or has more than `most` bytes.
+        OSError: The path cannot be read, is not a regular file, or has more than `most` bytes.
     """
     descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_CLOEXEC", 0))
     with os.fdopen(descriptor, "rb", buffering=0) as file:
@@ -329,9 +334,15 @@ def content_of(path: Path, most: int = MAX_FILE) -> bytes:
 
 
 def syncing_all(folder: Path) -> Callable[[int], None] | None:
-    """Returns a function that syncs the file system of a folder, given an open file of it. The function raises
-    `OSError` for all writes that have failed since the file was opened. Returns None if that is not possible; sync each
-    file then."""
+    """Return a function that syncs a folder's whole file system, or None if each file must be synced separately.
+
+    A log with 50,000 records a second fills about 200 bundles and 200 tiles between two checkpoints. One call of
+    Linux's `syncfs`, which Python does not expose, syncs them much faster than an `fsync` for each, and with almost no
+    CPU time. It also waits for the writes of other programs.
+
+    The function takes an open descriptor on that file system, and raises `OSError` if any write has failed since the
+    descriptor was opened. Before Linux 5.8, syncfs(2) does not report such failures.
+    """
     if sys.platform != "linux" or _kernel() < TOLD_SINCE or _kind(folder) not in TRUSTED:
         return None
     try:
@@ -354,7 +365,7 @@ def _kernel() -> tuple[int, int]:
 
 
 def _kind(folder: Path) -> str:
-    """The file system's name; empty when it isn't listed under the device's number."""
+    """Return the type of the folder's file system, or empty if its device is not listed among the mounts."""
     device = os.stat(folder).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
     try:

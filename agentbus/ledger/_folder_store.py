@@ -1,4 +1,4 @@
-"""A log in a folder, for agents: runs `LogDirectory` in threads, so that a slow disk does not block the event loop."""
+"""The `Folder` store, which runs `LogDirectory` in threads so that a slow disk does not block the event loop."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from ._tiles import MAX_ENTRY, File, place_of
 
 
 class Folder:
-    """A `Store` in a folder of a local disk.
+    """Stores a log in a folder on a local disk.
 
     Args:
-        path: the folder; made when it is missing.
-        sync: see `LogDirectory`.
+        path: The folder, which is created if it is missing.
+        sync: Whether to wait until data is on disk. Without syncing, a power failure can lose or damage data, but a
+            killed process cannot.
     """
 
     def __init__(self, path: str | os.PathLike[str], *, sync: bool = True) -> None:
@@ -59,7 +60,7 @@ class Folder:
         await asyncio.to_thread(self._disk.remove, list(paths))
 
     async def partials(self) -> list[str]:
-        """See `Store`; and what a writer that was killed has left half written."""
+        """See `LogStore`. The result includes temporary files that a killed writer has left behind."""
         paths = await asyncio.to_thread(self._disk.paths)
         return [path for path in paths if path.endswith(TEMPORARY) or (place_of(path) and ".p/" in path)]
 

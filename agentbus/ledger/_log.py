@@ -1,9 +1,10 @@
-"""A log: records in, checkpoints and proofs out, over any `LogStore`.
+"""The writer of an audit log, which appends records and produces checkpoints and proofs on any `LogStore`.
 
-Invariants: `append` returns when the records are durable; a checkpoint covers only durable records, and is written
-after all its tiles. So a log that is opened again is at least as long as anything it has signed. `append` and `seal`
-(which writes a checkpoint) may run at the same time. The number of records outside of tiles is bounded: `append` writes
-a checkpoint if there are too many.
+`append` returns when the records are durable. A checkpoint covers only durable records, and is written after all its
+tiles. A reopened log is therefore at least as long as any checkpoint that it has signed.
+
+`append` and `seal`, which writes a checkpoint, may run concurrently. The number of records outside tiles is bounded,
+because `append` writes a checkpoint when there are too many.
 """
 
 from __future__ import annotations
@@ -21,26 +22,26 @@ from ._store import CHECKPOINT, LogStore
 from ._tiles import BUNDLE, WIDTH, Tail, TileAddress, decode_bundle, edge, hashes_in, place_of, tile_of
 
 KEPT_TILES = 256
-"""Full tiles that are remembered, for proofs."""
+"""The number of full tiles that are cached for proofs."""
 SPILLED = 64
-"""Full tiles and bundles after which they are written: those of 8,192 records."""
+"""Full tiles and bundles are written when this many have accumulated, which corresponds to 8,192 records."""
 MAX_FILLED = 2048
-"""Full tiles and bundles that may wait for a checkpoint: those of 262,144 records."""
+"""The number of full tiles and bundles that may wait for a checkpoint, which corresponds to 262,144 records."""
 PAST_BYTES = 16 << 20
-"""Partial tiles and bundles of former checkpoints that are kept."""
+"""The total size of the partial tiles and bundles that are kept from earlier checkpoints."""
 
 
 class Log:
-    """One log, with one writer.
+    """An append-only Merkle log with a single writer.
 
     Args:
-        store: the log's store, open.
-        signer: the log's key; its name is the log's origin.
+        store: The log's open store.
+        signer: The log's key; its name is the log's origin.
 
     Attributes:
-        checkpoint: the newest checkpoint; None before the first.
-        note: the signed note with the checkpoint.
-        mended: whether tiles had to be written anew when the log was opened.
+        checkpoint: The newest checkpoint; None before the first.
+        note: The signed note with the checkpoint.
+        mended: Whether tiles had to be rebuilt when the log was opened.
     """
 
     def __init__(self, store: LogStore, signer: Signer) -> None:
@@ -51,10 +52,10 @@ class Log:
         self._signer = signer
         self._key = Key.of(signer)
         self._tail = Tail()
-        self._edge: dict[str, int] = {}  # partial files of the newest checkpoint, with their bytes
-        self._past: OrderedDict[str, int] = OrderedDict()  # those of checkpoints before
-        self._unsealed: dict[str, bytes] = {}  # files of no checkpoint yet, but for what the tail still has
-        self._put: set[str] = set()  # those of them that are written, and not known to be durable
+        self._edge: dict[str, int] = {}  # The sizes of the newest checkpoint's partial files.
+        self._past: OrderedDict[str, int] = OrderedDict()  # The same for earlier checkpoints.
+        self._unsealed: dict[str, bytes] = {}  # Files that have left the tail and are in no checkpoint yet.
+        self._put: set[str] = set()  # The unsealed files that are written, but may not be durable.
         self._tiles: OrderedDict[str, list[bytes]] = OrderedDict()
         self._turning = asyncio.Lock()
         self._sealing = asyncio.Lock()
@@ -64,7 +65,7 @@ class Log:
 
     @property
     def size(self) -> int:
-        """Durable records."""
+        """The number of durable records."""
         return self._tail.size
 
     @property
@@ -75,13 +76,14 @@ class Log:
     # -- opening ---------------------------------------------------------------------------------------------------
 
     async def open(self) -> None:
-        """Opens the log at its last checkpoint, and adds the journal's later records. Missing or damaged tiles at the
-        right edge are written anew if the records give the checkpoint's root.
+        """Open the log at its last checkpoint, and add the later records from the journal.
+
+        Missing or damaged tiles at the right edge are rebuilt if the records match the checkpoint's root.
 
         Raises:
-            LedgerInvalid: the store holds another log, or is damaged.
+            LedgerInvalid: The store holds another log, or is damaged.
         """
-        # Step 1: the tree of the newest checkpoint, from the tiles at its right edge, or from all records.
+        # Step 1: load the tree of the newest checkpoint from the tiles at its right edge, or else from all records.
         content = await self._store.read(CHECKPOINT)
         size, root = 0, EMPTY
         if content is not None:
@@ -97,12 +99,12 @@ class Log:
             self.mended = True
         if self.mended:
             self._tail = await self._from_records(size, root)
-        # Step 2: the records after it. The journal may begin before the checkpoint, because it is shortened afterwards.
+        # Step 2: add the later records. The journal may start before the checkpoint, because it is trimmed afterwards.
         for first, entries in await self._store.journal():
             if first > self._tail.size:
                 raise LedgerInvalid(f"record {self._tail.size} is missing in the journal", index=self._tail.size)
             self._tail.extend(entries[self._tail.size - first :])
-        # Step 3: find partial files of earlier checkpoints, so that they are removed some day.
+        # Step 3: find the partial files of earlier checkpoints, so that they are eventually removed.
         self._edge = {place.path: len(found.get(place, b"")) for place in edge(size)}
         for path in await self._store.partials():
             if path not in self._edge:
@@ -110,7 +112,7 @@ class Log:
         await self._forget_past(size)
 
     async def _from_records(self, size: int, root: bytes) -> Tail:
-        """The edge, of all records anew; writes all tiles."""
+        """Rebuild all tiles from the records, and return the right edge."""
         tail = Tail()
         for first in range(0, size, WIDTH):
             place = TileAddress(BUNDLE, first // WIDTH, min(WIDTH, size - first))
@@ -121,13 +123,13 @@ class Log:
                 await self._store.put(list(tail.filled.items()))
                 tail.filled = {}
         if tail.root() != root:
-            raise LedgerInvalid(f"the {size} records are not those of the checkpoint: verify the log")
+            raise LedgerInvalid(f"the {size} records do not match the checkpoint. Verify the log.")
         await self._store.put(tail.snapshot().files)
         await self._store.settle()
         return tail
 
     async def _edge_file(self, place: TileAddress) -> bytes:
-        """A file, or a wider one that was written for a later checkpoint that was not."""
+        """Read a file of the right edge, or a wider version that was written for a checkpoint that never completed."""
         content = await self._store.read(place.path) or await self._store.read(place._replace(width=WIDTH).path)
         if content is None:
             for path in await self._store.partials():
@@ -138,23 +140,23 @@ class Log:
             raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
         return content
 
-    # -- growing ---------------------------------------------------------------------------------------------------
+    # -- appending -----------------------------------------------------------------------------------------------------
 
     async def append(self, entries: Sequence[bytes]) -> int:
-        """Adds records; returns the number of the first when all are durable.
+        """Append records, and return the index of the first when all are durable.
 
         Raises:
-            StorageFailed: they may not be durable. Call again with the same records, and no others.
-            LedgerInvalid: one is too long, or somebody else writes this log.
+            StorageFailed: The records may not be durable. Call again with exactly the same records.
+            LedgerInvalid: A record is too long, or another process is writing this log.
         """
         longest = max(map(len, entries), default=0)
         if longest > self._store.max_entry:
-            raise LedgerInvalid(f"a record of {longest} bytes: {self._store.max_entry} are allowed here")
+            raise LedgerInvalid(f"a record of {longest} bytes: this store allows at most {self._store.max_entry}")
         if len(self._tail.filled) + len(self._unsealed) >= MAX_FILLED:
             await self.seal()
         adding = asyncio.get_running_loop().create_task(self._add(entries), name=f"{self.origin}: append")
         adding.add_done_callback(_look_at)
-        return await asyncio.shield(adding)  # journal and tree stay equal if the caller is cancelled
+        return await asyncio.shield(adding)  # A cancellation must not leave the journal and the tree different.
 
     async def _add(self, entries: Sequence[bytes]) -> int:
         async with self._turning:
@@ -171,7 +173,7 @@ class Log:
         async with self._writing:
             filled, self._tail.filled = self._tail.filled, {}
             self._unsealed.update(filled)
-            with suppress(AgentBusError):  # the checkpoint writes it, then, or says why not
+            with suppress(AgentBusError):  # The next checkpoint retries, and reports the error.
                 await self._store.put(list(filled.items()))
                 self._put.update(filled)
 
@@ -179,7 +181,7 @@ class Log:
         """Writes tiles and a checkpoint of all records so far; returns its note. Without new records it writes nothing.
 
         Raises:
-            StorageFailed: it may be tried again.
+            StorageFailed: Writing failed, and the call can be repeated.
         """
         async with self._sealing:
             return await self._seal()
@@ -191,12 +193,12 @@ class Log:
                 return self.note
             await self._store.turn_journal()
             snapshot = self._tail.snapshot()
-        self._unsealed.update(snapshot.files)  # with what was not written before
+        self._unsealed.update(snapshot.files)  # Files from a failed attempt are still included.
         checkpoint = Checkpoint(self.origin, snapshot.size, snapshot.root)
         note = sign(checkpoint, self._signer)
         partial = {place.path for place in edge(snapshot.size)}
-        # Step 2: first the tiles, then the checkpoint, then the journal gets shorter. After a crash at any point, the
-        # last checkpoint has all its tiles, and the journal has all records after it.
+        # Step 2: write the tiles, then the checkpoint, and then trim the journal. After a crash at any point, the last
+        # checkpoint has all its tiles, and the journal has all later records.
         async with self._writing:
             await self._write(partial)
             await self._store.write([(CHECKPOINT, bytes(note))])
@@ -232,10 +234,10 @@ class Log:
             await self._store.put([file for file in wanted if file[0] not in self._put])
             await self._store.settle()
         except AgentBusError:
-            self._put = set()  # nobody knows which of them the disk has
+            self._put = set()  # It is unknown which files reached the disk.
             raise
 
-    # -- proving ---------------------------------------------------------------------------------------------------
+    # -- proofs --------------------------------------------------------------------------------------------------------
 
     async def prove_inclusion(self, index: int, size: int) -> list[bytes]:
         """The proof that record `index` is in the tree of `size`, at most ceil(log2(size)) hashes."""
@@ -244,7 +246,7 @@ class Log:
         return await self._hashes(inclusion_ranges(index, size))
 
     async def prove_consistency(self, old: int, new: int) -> list[bytes]:
-        """The proof that the tree of `new` begins with that of `old`."""
+        """Return the proof that the tree of size `old` is a prefix of the tree of size `new`."""
         if not 0 <= old <= new <= self.size:
             raise LedgerInvalid(f"no {old} records among the first {new} of {self.size}")
         return await self._hashes(consistency_ranges(old, new))
@@ -274,7 +276,7 @@ class Log:
 
 
 def _look_at(adding: asyncio.Task[int]) -> None:
-    """Waits for the running write. Its own caller may be gone; then the next caller gets its error."""
+    """Retrieve the write's exception, so that asyncio logs no warning if the caller was cancelled."""
     if not adding.cancelled():
         adding.exception()
 

@@ -1,8 +1,7 @@
-"""A witness's decisions: it remembers the newest checkpoint of each log that it has cosigned, and cosigns another only
-if that one continues it. Pure: signatures are verified before, and made after.
+"""The state machine of a witness, which cosigns a checkpoint only if it extends the last cosigned checkpoint.
 
-Invariants: the remembered size never shrinks; for one size only one root is ever cosigned; a contradicting checkpoint
-is kept as evidence, with the one that it contradicts.
+The caller verifies and creates the signatures. The remembered size of a log never shrinks, and only one root is ever
+cosigned for a size. A conflicting checkpoint is kept as evidence, together with the checkpoint that it contradicts.
 
 Reference: C2SP tlog-witness (add-checkpoint).
 """
@@ -17,8 +16,7 @@ from ._merkle import verify_consistency
 from ._signed_checkpoints import Checkpoint
 
 MAX_EVIDENCE = 16
-"""Pieces of evidence for each log and outcome. Further ones are refused without being kept, as the first is proof
-enough."""
+"""The maximum pieces of evidence for each log and outcome. Further conflicts are refused but not stored."""
 
 
 class Outcome(StrEnum):
@@ -26,7 +24,7 @@ class Outcome(StrEnum):
 
     COSIGNED = "cosigned"
     OTHER_SIZE = "other size"
-    """The proof starts from another size than the witness has. Ask again with a proof from its size."""
+    """The proof starts from a size that the witness does not hold. Ask again with a proof from the witness's size."""
     ROLLBACK = "rollback"
     FORK = "fork"
     INCONSISTENT = "inconsistent"
@@ -34,7 +32,7 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class CosignedCheckpoint:
-    """A cosigned checkpoint, and the log's note of it."""
+    """A cosigned checkpoint, and the signed note that contains it."""
 
     checkpoint: Checkpoint
     note: bytes
@@ -45,10 +43,10 @@ class OfferedCheckpoint:
     """A checkpoint with a verified signature, and a proof.
 
     Attributes:
-        checkpoint: the checkpoint.
-        note: the signed note with it.
-        old_size: the size from which the proof starts.
-        proof: the proof that the checkpoint continues that size.
+        checkpoint: The checkpoint.
+        note: The signed note with it.
+        old_size: The size from which the proof starts.
+        proof: The proof that the checkpoint continues that size.
     """
 
     checkpoint: Checkpoint
@@ -95,11 +93,11 @@ Effect = Cosign | Refuse | StoreEvidence
 
 
 class WitnessMachine:
-    """One witness's memory of all its logs.
+    """Remembers the newest cosigned checkpoint of each log, and decides on new checkpoints.
 
     Args:
-        held: the remembered checkpoints, as they were stored.
-        accused: the number of stored pieces of evidence, for each log and outcome.
+        held: The remembered checkpoints, as they were stored.
+        accused: The number of stored pieces of evidence, for each log and outcome.
     """
 
     def __init__(
@@ -131,7 +129,7 @@ class WitnessMachine:
         return self._cosign(event)
 
     def next_deadline(self) -> float | None:
-        """It waits for nothing."""
+        """Return None, because this machine has no timers."""
         return None
 
     def _cosign(self, event: OfferedCheckpoint) -> list[Effect]:

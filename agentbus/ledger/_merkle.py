@@ -1,9 +1,9 @@
-"""The Merkle tree of RFC 6962: hashes, roots, proofs and their verification. Pure.
+"""The Merkle tree of RFC 6962: hashes, roots, proofs and their verification. This module does no I/O.
 
-The root of no leaves is the hash of nothing. A leaf is hashed behind a byte 0, a node behind a byte 1, so that neither
-can be taken for the other. A proof is computed in two steps. First `inclusion_ranges` or `consistency_ranges` gives the
-ranges of leaves whose hashes it needs. Then the owner of the tree, which may be stored in pieces, reads and hashes
-these.
+The root of an empty tree is the hash of the empty string. A leaf is hashed with the prefix 0 and a node with the prefix
+1, so that they cannot be confused. A proof is computed in two steps. First `inclusion_ranges` or `consistency_ranges`
+gives the ranges of leaves whose hashes it needs. Then the owner of the tree, which may be stored in pieces, reads and
+hashes these.
 
 Reference: RFC 6962, section 2.1; RFC 9162, section 2.1 (verification).
 """
@@ -24,12 +24,12 @@ Node = Callable[[int, int], bytes]
 
 
 def leaf_hash(entry: bytes) -> bytes:
-    """Of a record's bytes."""
+    """Return the Merkle leaf hash of a record's bytes."""
     return sha256(b"\x00" + entry).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """Of two subtrees."""
+    """Return the hash of the parent of two subtrees."""
     return sha256(b"\x01" + left + right).digest()
 
 
@@ -47,10 +47,10 @@ def root_of(hashes: Sequence[bytes]) -> bytes:
 
 
 class CompactRange:
-    """A tree of which only the roots of its perfect subtrees are kept: at most one a level.
+    """A tree that keeps only the roots of its perfect subtrees, at most one for each level.
 
     Attributes:
-        size: leaves.
+        size: The number of leaves.
     """
 
     __slots__ = ("_peaks", "size")
@@ -60,7 +60,7 @@ class CompactRange:
         self._peaks: list[bytes] = []  # the largest first
 
     def append(self, leaf: bytes) -> None:
-        """Takes the hash of the next leaf."""
+        """Append the hash of the next leaf."""
         rest = self.size
         while rest & 1:
             leaf = node_hash(self._peaks.pop(), leaf)
@@ -69,7 +69,7 @@ class CompactRange:
         self.size += 1
 
     def root(self) -> bytes:
-        """Of all leaves so far."""
+        """Return the root hash over all leaves so far."""
         if not self._peaks:
             return EMPTY
         *others, last = self._peaks
@@ -95,7 +95,7 @@ def inclusion_ranges(index: int, size: int) -> list[Range]:
 
 
 def consistency_ranges(old: int, new: int) -> list[Range]:
-    """The ranges whose hashes prove that the tree of `new` leaves begins with that of `old`."""
+    """Return the ranges whose hashes prove that the tree of `old` leaves is a prefix of the tree of `new` leaves."""
     begin, end = 0, new
     found: list[Range] = []
     if not 0 < old < new:
@@ -108,7 +108,7 @@ def consistency_ranges(old: int, new: int) -> list[Range]:
         else:
             found.append((begin, middle))
             begin = middle
-    if begin:  # else the old tree is one of the new one's subtrees, which the verifier has
+    if begin:  # Otherwise the old tree is a subtree of the new tree, and the verifier has its root.
         found.append((begin, end))
     return found[::-1]
 
@@ -133,8 +133,8 @@ def verify_inclusion(leaf: bytes, index: int, size: int, proof: Sequence[bytes],
     """Whether the proof leads from the leaf's hash to the root (RFC 9162, 2.1.3.2)."""
     if not 0 <= index < size or not _are_hashes(leaf, root, *proof):
         return False
-    # `at` is the node's place on its level, and `last` that of the level's last node. A right child has its sibling on
-    # the left. So has the last node, which rises alone until it is a right child.
+    # `at` is the node's index on its level, and `last` is the index of the level's last node. A right child has its
+    # sibling on the left. So does the last node, which moves up unchanged until it is a right child.
     at, last, found = index, size - 1, leaf
     for sibling in proof:
         if last == 0:
@@ -152,7 +152,7 @@ def verify_inclusion(leaf: bytes, index: int, size: int, proof: Sequence[bytes],
 
 
 def verify_consistency(old: int, new: int, old_root: bytes, new_root: bytes, proof: Sequence[bytes]) -> bool:
-    """Whether the proof shows that the tree of `new` leaves begins with that of `old` (RFC 9162, 2.1.4.2)."""
+    """Return whether the proof shows that the tree of `old` leaves is a prefix of the new tree (RFC 9162, 2.1.4.2)."""
     if not 0 <= old <= new or not _are_hashes(old_root, new_root, *proof):
         return False
     if old in (0, new):
@@ -166,7 +166,7 @@ def verify_consistency(old: int, new: int, old_root: bytes, new_root: bytes, pro
     while at & 1:
         at >>= 1
         last >>= 1
-    # One way up computes both roots. Nodes on the left belong to both trees, those on the right only to the new one.
+    # One pass computes both roots. Nodes on the left belong to both trees, and nodes on the right only to the new tree.
     before = after = path[0]
     for sibling in path[1:]:
         if last == 0:

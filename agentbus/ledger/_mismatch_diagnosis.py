@@ -1,8 +1,8 @@
-"""Compares records, tiles and a root; and if they differ, finds out which of them is wrong.
+"""Compare a log's records and tiles with a root, and locate the damage if they disagree.
 
-All records are hashed, bundle by bundle, and compared with the tiles and the root. If something differs, the search
-goes down from the root. Each tile has two versions: the stored one, and the one that follows from the records below.
-The version that gives the right hash is right. A record is altered if its hash is not in a right tile.
+All records are hashed, bundle by bundle, and compared with the tiles and the root. On a mismatch, the search descends
+from the root. Each tile has two versions: the stored tile, and the tile computed from the records below it. The version
+that gives the expected hash is correct. A record has been altered if its hash is not in a correct tile.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from ._tiles import BUNDLE, HEIGHT, WIDTH, edge
 Row = list[bytes]
 
 REMEMBERED = 16
-"""Bundles and tiles, of those that were read last."""
+"""The number of recently read bundles and tiles that are cached."""
 
 
 class TreeComparison:
-    """Compares one log with a root.
+    """Compares the files of one log with the root of its checkpoint.
 
     Args:
-        reader: its files.
-        root: of its checkpoint.
+        reader: Reads the log's files.
+        root: The checkpoint's root.
 
     Attributes:
-        roots: of the records at the sizes that were asked for; those that could not be told are missing.
+        roots: The roots computed from the records, by requested size. Roots that could not be computed are missing.
     """
 
     def __init__(self, reader: Reader, root: bytes) -> None:
@@ -39,17 +39,17 @@ class TreeComparison:
         self._root = root
         self._leaves = lru_cache(REMEMBERED)(self._hash_bundle)
         self._stored = lru_cache(REMEMBERED)(self._read_tile)
-        self._above: list[Row] = []  # of level 1 and up, what the records give; empty bytes where one can't be told
+        self._above: list[Row] = []  # Computed hashes from level 1 up. An unknown hash is empty.
 
     def run(self, sizes: Collection[int]) -> list[Finding]:
-        """Compares all; returns the findings, by record number. `sizes`: for which roots are wanted, none above the
-        log's."""
+        """Return the findings in record order, and compute `roots` for `sizes`, which must not exceed the log's
+        size."""
         whole = self._hash(sorted(sizes))
         if whole and self._folded(self._edge_rows(stored=False)) == self._root:
             return []
         return list(self._blame())
 
-    # -- the straight way ------------------------------------------------------------------------------------------
+    # -- the case without damage ---------------------------------------------------------------------------------------
 
     def _hash(self, sizes: Sequence[int]) -> bool:
         """Hashes all records and compares them with all tiles. Returns whether they agree."""
@@ -74,7 +74,7 @@ class TreeComparison:
         return whole
 
     def _hash_bundle(self, number: int) -> Row:
-        """The hashes of a bundle's records; none when it is not whole."""
+        """Return the hashes of a bundle's records, or an empty list if the bundle is incomplete."""
         try:
             entries, whole = self._reader.bundle(number)
         except LedgerInvalid:
@@ -89,7 +89,7 @@ class TreeComparison:
             return []
 
     def _computed(self, level: int, number: int) -> Row:
-        """A tile, of what the records give; empty when that can't be told."""
+        """Compute a tile from the records. The result is empty if records are missing."""
         if level == 0:
             return self._leaves(number)
         row = self._above[level - 1][number * WIDTH : (number + 1) * WIDTH]
@@ -123,7 +123,7 @@ class TreeComparison:
             yield from self._below(place.level, place.number, row)
 
     def _below(self, level: int, number: int, believed: Row) -> Iterator[Finding]:
-        """The findings in a tile whose right hashes are known, and below it."""
+        """Yield the findings in and below a tile whose correct hashes are known."""
         place = self._reader.place(level, number)
         stored = self._stored(level, number)
         if len(stored) != len(believed):
@@ -164,16 +164,19 @@ class TreeComparison:
                 if not whole:
                     return
         if not whole and not broken:
-            yield Finding(f"{place.path} has more in it than its records", None, place.path)
+            yield Finding(f"{place.path} has extra data after its records", None, place.path)
 
     def _unknown(self) -> Iterator[Finding]:
-        """Neither tiles nor records of the right edge give the root: both were altered, or the checkpoint was."""
+        """Report that neither the tiles nor the records of the right edge give the root.
+
+        Either both have been altered, or the checkpoint has.
+        """
         index = self._first_difference(0, self._reader.size)
-        text = "neither the records nor the tiles are what the checkpoint says"
+        text = "neither the records nor the tiles match the checkpoint"
         yield Finding(f"{text}: in doubt from record {index} on", index)
 
     def _first_difference(self, first: int, span: int) -> int:
-        """The first record below a place of which records and tiles say different things; the first of all, else."""
+        """Return the first record in a range on which records and tiles disagree, or `first` if there is none."""
         for number in range(first // WIDTH, min(first + span, self._reader.size + WIDTH - 1) // WIDTH):
             stored, computed = self._stored(0, number), self._leaves(number)
             for index in range(self._reader.place(0, number).width):

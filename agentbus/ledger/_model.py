@@ -1,4 +1,4 @@
-"""The records of an audit log: frozen values."""
+"""The immutable records of an audit log, and the settings of a ledger."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ class Kind(StrEnum):
     DECIDED = "decided"
     DONE = "done"
     LOST = "lost"
-    """Records were lost, because too many waited."""
+    """Records were lost because the queue was full."""
 
 
 class Keep(StrEnum):
     """How much of a payload a record holds."""
 
     WHOLE = "whole"
-    """Its bytes."""
+    """The payload's bytes."""
     DIGEST = "digest"
-    """Its SHA-256. Anybody who can guess the payload can confirm the guess."""
+    """The payload's SHA-256. Anybody who can guess the payload can confirm the guess."""
     FACTS = "facts"
-    """Agent, time, subject and type, and of the payload only its size."""
+    """The agent, time, subject and type, and only the size of the payload."""
     NOTHING = "nothing"
     """No record."""
 
@@ -37,22 +37,22 @@ class Record:
     """A record of one event.
 
     Attributes:
-        at_us: microseconds since 1970, by the writer's clock.
-        kind: the kind of event.
-        agent: the agent in question.
-        node: its node.
-        peer: the other side of an exchange; empty if it is not known.
-        subject: the message's subject, or the subject of a decision.
-        type: the payload's full protobuf name, or another name if it is no message.
+        at_us: Microseconds since 1970, by the writer's clock.
+        kind: The kind of event.
+        agent: The agent that the event concerns.
+        node: Its node.
+        peer: The other side of an exchange; empty if it is not known.
+        subject: The message's subject, or the subject of a decision.
+        type: The payload's full protobuf name, or another name if the payload is not a message.
         message_id: ``sender:epoch:sequence``.
-        size: the payload's bytes, counted.
+        size: The payload's size in bytes.
         digest: SHA-256 of the payload; empty where a rule keeps it out.
-        payload: its bytes, if a rule keeps them.
-        outcome: the name of an error's type; empty for success.
-        cause: the id of the message whose handler sent this one; of an answer, that of the request. It lacks the
-            sender's name, ``:epoch:sequence``, if the request was not recorded. Empty for a first message, and in
-            records of earlier versions.
-        first: the id of the first message of the chain, if there is a cause and it is known.
+        payload: Its bytes, if a rule keeps them.
+        outcome: The name of an error's type; empty for success.
+        cause: The id of the message whose handler sent this one; for a reply, the request's id. It lacks the sender's
+            name, ``:epoch:sequence``, if the request was not recorded. Empty for a first message, and in records of
+            earlier versions.
+        first: The id of the first message of the chain, if there is a cause and it is known.
     """
 
     at_us: int
@@ -76,13 +76,14 @@ class LedgerConfig:
     """Settings of a `Ledger`.
 
     Attributes:
-        queue: records that may wait to be written. Further ones are lost; they are counted, and the count is logged.
-        batch: records that are written together. The event loop encodes and hashes them in one go, about 10 us each.
-        whole: bytes above which only a payload's digest is stored.
-        quorum: cosignatures that make a checkpoint count as witnessed; 0: all witnesses'.
-        cosign_s: seconds that a witness has to answer.
-        append_s: seconds that `Ledger.append` waits for its record to be written.
-        retry_s: seconds to wait after a failed write.
+        queue: The number of records that may wait to be written. Further records are lost, and their count is logged.
+        batch: The number of records that are written together. Encoding and hashing them blocks the event loop for
+            about 10 us each.
+        whole: For a payload with more bytes than this, only the digest is stored.
+        quorum: The number of cosignatures that make a checkpoint witnessed. With 0, all witnesses must cosign.
+        cosign_s: Seconds that a witness has to answer.
+        append_s: Seconds that `Ledger.append` waits for its record to be written.
+        retry_s: Seconds to wait after a failed write.
     """
 
     queue: int = 65_536
@@ -95,6 +96,6 @@ class LedgerConfig:
 
     def __post_init__(self) -> None:
         if min(self.queue, self.batch) < 1 or min(self.whole, self.quorum) < 0:
-            raise ConfigurationError("queue and batch are at least 1, whole and quorum at least 0")
+            raise ConfigurationError("queue and batch must be at least 1, and whole and quorum at least 0")
         if min(self.cosign_s, self.append_s, self.retry_s) <= 0:
-            raise ConfigurationError("cosign_s, append_s and retry_s are seconds above 0")
+            raise ConfigurationError("cosign_s, append_s and retry_s must be above 0 seconds")

@@ -1,4 +1,4 @@
-"""Reads a log from its files: records and proofs. Needs neither its writer nor trust in it."""
+"""Read records and proofs from a log's files, without needing or trusting the log's writer."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ._tiles import BUNDLE, HEIGHT, WIDTH, TileAddress, hashes_in, split_bundle,
 
 KEPT_TILES = 64
 KEPT_NODES = 8192
-"""Hashes above full tiles of level 0, which proofs of a million records share."""
+"""The number of cached hashes above full level-0 tiles. The proofs of a million records share these hashes."""
 ATTEMPTS = 3
 """Attempts to read a file that the log's writer may replace by a longer one meanwhile."""
 
@@ -25,10 +25,10 @@ class Finding:
     """A fault that an audit has found.
 
     Attributes:
-        text: a description, for people.
-        index: the first doubtful record; None if no record is affected.
-        path: the file; empty if it is no single one.
-        hash: the number of the hash in a tile; None if it is none.
+        text: A readable description.
+        index: The first doubtful record; None if no record is affected.
+        path: The affected file, or empty if the fault is not in a single file.
+        hash: The index of the affected hash in a tile, or None.
     """
 
     text: str
@@ -38,11 +38,11 @@ class Finding:
 
 
 class Reader:
-    """The files of a log of `size` records.
+    """Reads records and computes proofs from the files of a log with `size` records.
 
     Args:
-        folder: the log's folder.
-        size: the number of records, from a checkpoint.
+        folder: The log's folder.
+        size: The number of records, from a checkpoint.
     """
 
     def __init__(self, folder: Path, size: int) -> None:
@@ -52,14 +52,14 @@ class Reader:
         self._shared = lru_cache(KEPT_NODES)(self._fold)
 
     def place(self, level: int, number: int) -> TileAddress:
-        """The tile or bundle of a number, as wide as `size` makes it."""
+        """Return the address of a tile or bundle, with the width that it has at this log size."""
         return TileAddress(level, number, min(WIDTH, (self.size >> HEIGHT * max(level, 0)) - number * WIDTH))
 
     def find(self, place: TileAddress) -> tuple[TileAddress, bytes]:
-        """A tile or bundle, and its width. One at the right edge may have grown since.
+        """Return the actual address and the content of a tile or bundle. One at the right edge may have grown.
 
         Raises:
-            LedgerInvalid: it is missing, or can't be read.
+            LedgerInvalid: It is missing, or can't be read.
         """
         for _ in range(ATTEMPTS):
             for candidate in self._candidates(place):
@@ -73,7 +73,7 @@ class Reader:
         raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
 
     def _candidates(self, place: TileAddress) -> Iterator[TileAddress]:
-        """Where a tile of the edge may lie by now."""
+        """Yield the addresses that a tile of the right edge may have by now."""
         yield place
         if place.width < WIDTH:
             try:
@@ -85,32 +85,32 @@ class Reader:
             yield place._replace(width=WIDTH)
 
     def bundle(self, number: int) -> tuple[list[bytes], bool]:
-        """The records of a bundle that can be read, and whether none is missing. Raises `LedgerInvalid`: there is no
-        bundle."""
+        """Return a bundle's readable records, and whether they are complete. Raises `LedgerInvalid` if it is
+        missing."""
         place = self.place(BUNDLE, number)
         found, content = self.find(place)
         entries, whole = split_bundle(content)
         return entries[: place.width], whole and len(entries) == found.width
 
     def tile(self, level: int, number: int) -> list[bytes]:
-        """The hashes of a tile. Raises `LedgerInvalid`: it is missing, or not of its length."""
+        """Return the hashes of a tile. Raises `LedgerInvalid` if the tile is missing or has the wrong length."""
         place = self.place(level, number)
         found, content = self.find(place)
         if len(content) != HASH_BYTES * found.width:
-            raise LedgerInvalid(f"{found.path} is not of its length", path=found.path)
+            raise LedgerInvalid(f"{found.path} has the wrong length", path=found.path)
         return hashes_in(content[: HASH_BYTES * place.width])
 
     def record(self, index: int) -> bytes:
         """One record's bytes. Raises `LedgerInvalid`."""
         if not 0 <= index < self.size:
-            raise LedgerInvalid(f"no record {index}: the checkpoint is of {self.size}", index=index)
+            raise LedgerInvalid(f"no record {index}: the checkpoint covers {self.size} records", index=index)
         entries, _ = self.bundle(index // WIDTH)
         if index % WIDTH >= len(entries):
             raise LedgerInvalid(f"record {index} is cut off", index=index)
         return entries[index % WIDTH]
 
     def records(self, first: int = 0) -> Iterator[tuple[int, bytes]]:
-        """The records from `first`, with their numbers. Raises `LedgerInvalid` where one is not whole."""
+        """Yield the records from `first` with their indexes. Raises `LedgerInvalid` at an incomplete record."""
         for number in range(first // WIDTH, -(-self.size // WIDTH)):
             entries, whole = self.bundle(number)
             for index, entry in enumerate(entries, number * WIDTH):
@@ -127,13 +127,13 @@ class Reader:
         return self._hashes(inclusion_ranges(index, size))
 
     def prove_consistency(self, old: int, new: int) -> list[bytes]:
-        """The proof that the tree of `new` begins with that of `old`."""
+        """Return the proof that the tree of size `old` is a prefix of the tree of size `new`."""
         if not 0 <= old <= new <= self.size:
             raise LedgerInvalid(f"no {old} records among the first {new} of {self.size}")
         return self._hashes(consistency_ranges(old, new))
 
     def root(self, size: int) -> bytes:
-        """The root of the first `size` records, by the tiles."""
+        """Compute the root of the first `size` records from the tiles."""
         if not 0 <= size <= self.size:
             raise LedgerInvalid(f"no {size} records among {self.size}")
         return range_hash(0, size, self._node) if size else root_of(())

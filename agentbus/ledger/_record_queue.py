@@ -1,7 +1,8 @@
-"""A bounded queue of records that wait to be written. It counts the records that it could not take.
+"""The bounded queue that turns a node's messages and decisions into audit records.
 
-Records that arrive when the queue is full are counted by kind. One record of kind `lost` with these counts goes into
-the log as soon as there is space.
+Records that arrive while the queue is full are counted by kind. As soon as there is space, one record of kind `lost`
+reports these counts in the log. The chunks of a streaming reply are combined into one record, and a reply's record
+names the sender of its request.
 """
 
 from __future__ import annotations
@@ -25,30 +26,30 @@ from ._recording_rules import DECISION, Rules
 from ._tiles import MAX_ENTRY
 
 LONGEST_S = 10.0
-"""Seconds after which the parts so far get a record, so that a killed process takes few words along."""
+"""Seconds after which the chunks so far get a record, so that a killed process loses only a few."""
 MOST = 1024
-"""Answers that are gathered at a time."""
+"""The maximum number of streaming replies that are collected at a time."""
 KEPT = 8192
-"""Requests that are remembered at least, when there were so many."""
+"""The minimum number of recent requests that are remembered."""
 LOSSES = "agentbus.lost"
 """The type of a record of kind `lost`."""
 FACTS = 600
-"""Bytes of a record that are mostly enough for all but its payload."""
+"""The number of bytes that usually suffices for a record without its payload."""
 Taken = tuple[bytes, asyncio.Future[int] | None]
 """A record's bytes, and the future of a caller that waits for it to be durable."""
 
 
 class BufferedReply:
-    """Parts of one answer.
+    """The collected chunks of one streaming reply.
 
     Attributes:
-        subject: where they go.
-        type: their full protobuf name.
-        since_us: when the first was taken, microseconds since 1970.
-        payloads: the parts.
-        size: their bytes.
-        frame, index: the last message of the answer so far: its frame, and its place there.
-        outcome: the name of the type of the error that broke the answer off; empty for none.
+        subject: The reply subject.
+        type: The full protobuf name of the chunks.
+        since_us: The time of the first chunk, in microseconds since 1970.
+        payloads: The chunks.
+        size: Their total size in bytes.
+        frame, index: The frame of the reply's latest message, and the message's index in that frame.
+        outcome: The type name of the error that ended the reply, or empty.
     """
 
     __slots__ = ("frame", "index", "outcome", "payloads", "since_us", "size", "subject", "type")
@@ -65,7 +66,7 @@ class BufferedReply:
 
 
 class ReplyCollector:
-    """The answers that a node is giving."""
+    """Collects a node's outgoing streaming replies, so that each reply gets one record instead of one for each word."""
 
     def __init__(self) -> None:
         self._open: dict[tuple[str, int], BufferedReply] = {}
@@ -74,10 +75,10 @@ class ReplyCollector:
         return len(self._open)
 
     def take(self, subject: str, frame: Frame, now_us: int, longest: int) -> Iterator[BufferedReply]:
-        """Takes the parts in a frame, and returns what is to be recorded now.
+        """Collect the chunks in a frame, and yield the replies that must be recorded now.
 
         Args:
-            longest: bytes of parts that one record may have.
+            longest: The maximum total size of the chunks in one record, in bytes.
         """
         for index, (request, part) in enumerate(zip(frame.answers, frame.parts, strict=True)):
             key, payload = (subject, request), frame.payloads[index]
@@ -98,7 +99,7 @@ class ReplyCollector:
             answer.frame, answer.index = frame, index
 
     def fail(self, subject: str, frame: Frame) -> Iterator[BufferedReply]:
-        """Takes a frame of errors, and returns the answers that they break off."""
+        """Yield the replies that a frame of errors ends."""
         for index, request in enumerate(frame.answers):
             answer = self._open.pop((subject, request), None)
             if answer is not None:
@@ -108,18 +109,18 @@ class ReplyCollector:
                 yield answer
 
     def since(self, before_us: float) -> Iterator[BufferedReply]:
-        """Returns the answers whose first part was taken by that time. What follows of them gets records of its own."""
+        """Yield the replies that started at or before this time. Their later chunks get separate records."""
         for key in [key for key, answer in self._open.items() if answer.since_us <= before_us]:
             yield self._open.pop(key)
 
 
 class RequestOrigin(NamedTuple):
-    """What is known of a request.
+    """The sender and the ids of a request.
 
     Attributes:
-        name: its sender; empty if the request was not recorded.
-        id: its id, which lacks an unknown sender's name.
-        first: the id of the first message of its chain; empty if it is not known.
+        name: The sender's name, or empty if the request was not recorded.
+        id: The request's id, without the sender's name if that is unknown.
+        first: The id of the first message of its chain; empty if it is not known.
     """
 
     name: str
@@ -128,7 +129,7 @@ class RequestOrigin(NamedTuple):
 
 
 class RequestIndex:
-    """The senders of a node's latest requests."""
+    """Remembers the senders of a node's recent requests, because an outgoing reply has only its request's number."""
 
     def __init__(self) -> None:
         self._old: dict[str, RequestOrigin] = {}
@@ -142,7 +143,7 @@ class RequestIndex:
         self._new[own[len(record.peer) :]] = RequestOrigin(record.peer, own, record.first or own)
 
     def of(self, inbox: str, number: int) -> RequestOrigin:
-        """The request with that number whose answer goes to that inbox."""
+        """Look up a request by its reply inbox and its number."""
         try:
             own = f":{int(inbox.rpartition('.')[2], 16)}:{number}"
         except ValueError:
@@ -151,8 +152,7 @@ class RequestIndex:
 
 
 class PendingRecord(NamedTuple):
-    """A record that is not encoded yet: the function that encodes it, its arguments, and the future of a waiting
-    caller."""
+    """A record that is not encoded yet, with its encoding function and the future of a waiting caller."""
 
     make: Callable[[Any, Any, Keep], bytes]
     what: Any
@@ -162,21 +162,21 @@ class PendingRecord(NamedTuple):
 
 
 class RecordQueue:
-    """The queue of one audit log.
+    """Queues the records of one audit log, and defers their encoding until they are written.
 
     Args:
-        rules: what is recorded.
-        room: records that may wait.
-        whole: bytes above which only a payload's digest is stored.
-        clock: seconds since 1970.
+        rules: What is recorded.
+        room: The capacity of the queue, in records.
+        whole: For a payload with more bytes than this, only the digest is stored.
+        clock: Returns seconds since 1970.
 
     Attributes:
-        lost: records that were not taken, since the beginning.
-        node: the node's name.
-        max_entry: bytes of a record at most.
-        arrived: set while something waits.
-        idle: set while all that was taken is durable.
-        shut: the error for further records, once the log is closed.
+        lost: The total number of dropped records.
+        node: The node's name.
+        max_entry: The maximum size of a record, in bytes.
+        arrived: Set while records are queued.
+        idle: Set while all accepted records are durable.
+        shut: The error that further records raise after the log has been closed.
     """
 
     def __init__(self, rules: Rules, *, room: int, whole: int, clock: Callable[[], float]) -> None:
@@ -208,10 +208,10 @@ class RecordQueue:
         """Whether the rules record such a message at all."""
         return self._rules.keep(kind, subject, type_name) is not Keep.NOTHING
 
-    # -- in --------------------------------------------------------------------------------------------------------
+    # -- adding records ------------------------------------------------------------------------------------------------
 
     def put_received(self, record: Record, payload: bytes) -> None:
-        """As `put`, for a message that a handler gets now. Its answer will name its sender."""
+        """Like `put`, for a message that a handler receives. The record of the reply will name the message's sender."""
         self._askers.add(record)
         self.put(record, payload)
 
@@ -219,8 +219,8 @@ class RecordQueue:
         """Adds a record, with as much of its payload as the rules say. Returns whether they record it at all.
 
         Raises:
-            Busy: the queue is full; the record is counted as lost.
-            AgentBusError: `shut`, likewise.
+            Busy: The queue is full; the record is counted as lost.
+            AgentBusError: The log is closed (`shut`), and the record is counted as lost.
         """
         keep = self._rules.keep(record.kind, record.subject, record.type)
         if keep is Keep.NOTHING:
@@ -251,7 +251,8 @@ class RecordQueue:
                 self._add(Kind.SENT, PendingRecord(self._sent, (subject, frame, cause), index, keep, None))
 
     def take_begun(self, after_s: float = -inf) -> None:
-        """Adds what there is of answers in parts that take at least that long already; by default of all."""
+        """Queue the chunks so far of the streaming replies that started at least `after_s` ago, or by default of
+        all."""
         if self._answers:
             self._add_answers(self._answers.since(self.now_us() - after_s * 1e6))
 
@@ -272,7 +273,7 @@ class RecordQueue:
         self._queue.append(waiting)
         return True
 
-    # -- out -------------------------------------------------------------------------------------------------------
+    # -- taking records ------------------------------------------------------------------------------------------------
 
     def take(self, count: int) -> list[Taken]:
         """The next records as bytes, at most `count`, each with the future of a waiting caller."""
@@ -301,7 +302,7 @@ class RecordQueue:
             at_us=since, kind=Kind.LOST, agent="", node=self.node, type=LOSSES, outcome=f"{lost} not logged: {told}"
         )
 
-    # -- spelling --------------------------------------------------------------------------------------------------
+    # -- encoding ------------------------------------------------------------------------------------------------------
 
     def _entry(self, record: Record, payload: bytes, keep: Keep) -> bytes:
         digest = sha256(payload).digest() if payload and keep is not Keep.FACTS else b""
@@ -355,7 +356,7 @@ def _source(frame: Frame, index: int) -> str:
 
 
 def _causes(frame: Frame) -> Iterable[Cause]:
-    """What caused each message of a frame, and `NO_CAUSE` without end."""
+    """Yield the cause of each message in a frame, and then `NO_CAUSE` forever."""
     if not frame.causes:
         return repeat(NO_CAUSE)
     runs = (repeat(cause, count) for cause, count in frame.causes)

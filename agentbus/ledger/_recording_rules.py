@@ -1,4 +1,4 @@
-"""Rules for what an audit log records. The first rule that fits decides. Pure."""
+"""Rules for what an audit log records. The first matching rule decides."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DECISION = "agentbus.decision"
 """The type of a record of a decision about a job; its payload is JSON."""
 ALL_KINDS = frozenset(Kind)
 MAX_REMEMBERED = 4096
-"""Decisions that are remembered; when there are more, all are forgotten."""
+"""The size of the cache of rule results. A full cache is cleared."""
 
 
 def _names(pattern: str, type_name: str) -> bool:
@@ -26,19 +26,19 @@ def _heard(pattern: str, subject: str) -> bool:
 
 def _check_type(name: str) -> str:
     if not name or "*" in name[:-1]:
-        raise ConfigurationError(f"{name!r}: write a type's full name, or its beginning and '*'")
+        raise ConfigurationError(f"{name!r}: use a type's full name, or a prefix followed by '*'")
     return name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """How much is recorded of messages that fit.
+    """Sets how much is recorded of the messages that match.
 
     Attributes:
-        keep: how much.
-        type: a type's full name, or its beginning and ``*``.
-        subject: a pattern of subjects; by default any.
-        kinds: the kinds of records.
+        keep: How much to record.
+        type: A type's full name, or a prefix followed by ``*``.
+        subject: A subject pattern. The default matches any subject.
+        kinds: The kinds of records to which the rule applies.
     """
 
     keep: Keep
@@ -51,7 +51,7 @@ class Rule:
         _check_type(self.type)
 
     def fits(self, kind: Kind, subject: str, type_name: str) -> bool:
-        """Whether the rule fits such a record."""
+        """Return whether the rule matches such a record."""
         return (
             kind in self.kinds
             and _names(self.type, type_name)
@@ -65,16 +65,17 @@ AGREEMENTS = ("Demand", "Offer", "Acceptance", "Escrowed", "Usage", "Approval", 
 CONVERSATIONS = ("Ask", "Part")
 """What people and agents say to each other: see `agentbus.conversations`."""
 TOOLS = ("CallTool", "ToolResult")
-"""Calls of other agents' tools. Their payloads may have secrets, which only the caller can tell: its decision has the
-arguments that are none."""
+"""Calls of other agents' tools. Their payloads may contain secrets that only the caller can identify, so the
+caller's decision records the other arguments."""
 _HEARD = frozenset({Kind.RECEIVED})
 _TOLD = frozenset({Kind.SENT})
 
 DEFAULT = (
     Rule(type=DECISION, keep=Keep.WHOLE),
-    Rule(type=f"{WIRE}EscrowReply", kinds=_TOLD, keep=Keep.WHOLE),  # with its request and requester
+    Rule(type=f"{WIRE}EscrowReply", kinds=_TOLD, keep=Keep.WHOLE),  # It includes the request and the requester.
     *(Rule(type=WIRE + name, kinds=_TOLD | _HEARD, keep=Keep.WHOLE) for name in AGREEMENTS),
-    Rule(type=f"{WIRE}AnswerRequest", kinds=_HEARD, keep=Keep.WHOLE),  # a person's, signed; those that don't count, too
+    # These are people's signed answers, including rejected answers.
+    Rule(type=f"{WIRE}AnswerRequest", kinds=_HEARD, keep=Keep.WHOLE),
     Rule(type=f"{WIRE}ApprovalDecided", kinds=_TOLD, keep=Keep.WHOLE),
     *(Rule(type=WIRE + name, keep=Keep.WHOLE) for name in CONVERSATIONS),
     *(Rule(type=WIRE + name, keep=Keep.FACTS) for name in TOOLS),
@@ -82,17 +83,18 @@ DEFAULT = (
     Rule(type=f"{WIRE}*", keep=Keep.NOTHING),
     Rule(keep=Keep.DIGEST),
 )
-"""Complete payloads of decisions (of bidders, healers and people), conversations, agreements and escrow replies; of
-calls of other agents' tools only the facts; nothing of agentbus's other messages; the digest of all others."""
+"""The default rules. They record the complete payloads of decisions (by bidders, healers and people), conversations,
+agreements and escrow replies, and only the facts of calls to other agents' tools. They skip all other messages of
+agentbus itself, and record a digest of everything else."""
 
 
 class Rules:
     """The rules of one log.
 
     Args:
-        rules: the first that fits decides; a message that none fits is not recorded.
-        secrets: types (full names, or their beginning and ``*``) whose payload is never stored, whatever the rules say,
-            not even as a digest, which would confirm a guess.
+        rules: The first matching rule decides. A message that matches no rule is not recorded.
+        secrets: Types (full names, or prefixes followed by ``*``) whose payload is never stored, whatever the rules
+            say, not even as a digest, which would confirm a guess.
     """
 
     def __init__(self, rules: Sequence[Rule] = DEFAULT, *, secrets: Iterable[str] = ()) -> None:

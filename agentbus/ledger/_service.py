@@ -1,7 +1,8 @@
-"""`Ledger`: the agent that keeps an audit log of its node.
+"""The `Ledger` agent, which keeps an audit log of its node.
 
-It writes in batches. Each is durable before its records are acknowledged. Each second it writes a checkpoint of all
-durable records, and asks its witnesses to cosign it. A witness that does not answer delays nothing else.
+Records are written in batches, and each batch is durable before its records are acknowledged. Every second, the agent
+writes a checkpoint of all durable records and asks its witnesses to cosign it. An unresponsive witness delays nothing
+else.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from ._signers import COSIGNATURE, Key, Signer
 from ._store import WITNESSED, LogStore
 
 WITNESSES = 2
-"""With fewer, a log has a warning."""
+"""A ledger with fewer witnesses logs a warning."""
 CHECKPOINT_S = 1.0
 """Seconds between two checkpoints."""
 WATCH_S = 0.5
@@ -48,23 +49,23 @@ class Ledger(Agent):
     """Keeps an audit log of its node: append-only, and tamper-evident.
 
     Args:
-        store: the place for the log's files: a `Folder`, or `InBucket`.
-        signer: the log's key; its name is the log's origin, ``example.org/fleet/node-1`` say.
-        witnesses: the agents that cosign, by name, each with the key of its cosignatures. ``witnesses={}`` for none;
-            then the owner of the log's key can rewrite the log unnoticed.
-        rules: what is recorded.
-        config: the settings.
-        hear: whether to record the messages that the node sends, and its decisions about jobs.
-        clock: seconds since 1970.
+        store: The storage for the log's files, a `Folder` or `InBucket`.
+        signer: The log's key; its name is the log's origin, such as ``example.org/fleet/node-1``.
+        witnesses: Maps the name of each cosigning agent to its cosignature key. With ``witnesses={}``, the owner of the
+            log's key can rewrite the log unnoticed.
+        rules: What is recorded.
+        config: The settings.
+        hear: Whether to record the messages that the node sends, and its decisions about jobs.
+        clock: Seconds since 1970.
 
     Attributes:
-        log: the log itself.
-        witnessed: the newest checkpoint that enough witnesses have cosigned.
-        refused: witnesses that refuse this log, and why.
-        broken: the error if another process has taken the log, so that this agent writes no more.
+        log: The log itself.
+        witnessed: The newest checkpoint that enough witnesses have cosigned.
+        refused: Witnesses that refuse this log, and why.
+        broken: The error if another process has taken the log, so that this agent writes no more.
 
     Raises:
-        ConfigurationError: a quorum above the number of witnesses, or a key that does not cosign.
+        ConfigurationError: The quorum exceeds the number of witnesses, or a witness's key is not a cosignature key.
     """
 
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
@@ -82,7 +83,9 @@ class Ledger(Agent):
     ) -> None:
         self.config = config or LedgerConfig()
         if self.config.quorum > len(witnesses):
-            raise ConfigurationError(f"a quorum of {self.config.quorum}, and {len(witnesses)} witnesses")
+            raise ConfigurationError(
+                f"a quorum of {self.config.quorum} cannot be reached with {len(witnesses)} witnesses"
+            )
         for name, key in witnesses.items():
             if key.kind != COSIGNATURE:
                 raise ConfigurationError(f"the key of witness {name!r} signs notes: give Key.of(signer, COSIGNATURE)")
@@ -100,16 +103,16 @@ class Ledger(Agent):
         self._ends: list[Callable[[], None]] = []
         self._name = ""
         self._told_lost = 0
-        self._in_hand = 0  # records that are being written
-        self._trouble = ""  # why they can't be
+        self._in_hand = 0  # The number of records that are being written.
+        self._trouble = ""  # The last write error.
         self.broken: LedgerInvalid | None = None
         self._closing = False
 
-    # -- asked -----------------------------------------------------------------------------------------------------
+    # -- public interface ----------------------------------------------------------------------------------------------
 
     @property
     def _present(self) -> Ledger:
-        """The instance that is hosted, should supervision have made this one anew."""
+        """The currently hosted instance, which differs from `self` after a restart by supervision."""
         return cast("Ledger", present(self))
 
     @property
@@ -127,13 +130,13 @@ class Ledger(Agent):
         """Adds a record, which is written soon. Returns whether the rules record it at all.
 
         Args:
-            record: the record. A time of 0 means now, and an empty node this one. Its size, digest and payload follow
+            record: The record. A time of 0 means now, and an empty node this one. Its size, digest and payload follow
                 from `payload`, as the rules say.
 
         Raises:
-            Busy: too many records wait. The loss is counted, and recorded in the log.
-            LedgerInvalid: another process writes this log.
-            Closed: the agent has ended.
+            Busy: Too many records wait. The loss is counted, and recorded in the log.
+            LedgerInvalid: Another process writes this log.
+            Closed: The agent has ended.
         """
         return self._present._put(record, payload, None)
 
@@ -147,8 +150,8 @@ class Ledger(Agent):
         """Adds a record, and returns its number when it is durable; None if no rule records it.
 
         Raises:
-            Busy, LedgerInvalid, Closed: as of `put`.
-            DeadlineExceeded: it is not durable yet; it will be as soon as the store takes it.
+            Busy, LedgerInvalid, Closed: As in `put`.
+            DeadlineExceeded: The record is not durable yet. It is still written as soon as the store accepts it.
         """
         written: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if not self._present._put(record, payload, written):
@@ -172,8 +175,10 @@ class Ledger(Agent):
         return DeadlineExceeded(f"not logged within {self.config.append_s:g} s: {why}; {self.waiting} records wait")
 
     def records(self) -> Middleware:
-        """A middleware that records the messages that handlers receive, and the results: for
-        ``Node(middleware=[ledger.records()])``, or a behavior."""
+        """Return a middleware that records the messages that handlers receive, and their results.
+
+        Use it as ``Node(middleware=[ledger.records()])``, or on a single behavior.
+        """
 
         def wrap(handler: Handler) -> Handler:
             async def recorded(message: Message, ctx: Context) -> Message | None:
@@ -210,13 +215,13 @@ class Ledger(Agent):
             cause=ctx.cause,
             first=_first(ctx),
         )
-        with suppress(AgentBusError):  # counted
+        with suppress(AgentBusError):  # The queue counts the loss.
             if kind is Kind.RECEIVED:
                 self._intake.put_received(record, message.SerializeToString(deterministic=True))
             else:
                 self._intake.put(record)
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     @on_start
     async def _begin(self, ctx: Context) -> None:
@@ -231,7 +236,7 @@ class Ledger(Agent):
         if self._store.torn:
             ctx.log.warning("the log's journal ended in an interrupted write", bytes=self._store.torn)
         if self.log.mended:
-            ctx.log.warning("the log's tiles were damaged, and were written anew from its records")
+            ctx.log.warning("the log's tiles were damaged, and were rebuilt from its records")
         content = await self._store.read(WITNESSED)
         self.witnessed = None if content is None else Note.parse(content)
         if self._hear:
@@ -268,7 +273,7 @@ class Ledger(Agent):
     def _hear_sent(self, subject: str, frame: Frame) -> None:
         self._intake.take_sent(subject, frame, but=self._name)
 
-    # -- what the node decides -------------------------------------------------------------------------------------
+    # -- the node's decisions ------------------------------------------------------------------------------------------
 
     @on(Fault, topic="{node}")
     async def _hear_fault(self, fault: Fault, ctx: Context) -> None:
@@ -294,7 +299,7 @@ class Ledger(Agent):
             cause=ctx.cause,
             first=_first(ctx),
         )
-        with suppress(AgentBusError):  # counted
+        with suppress(AgentBusError):  # The queue counts the loss.
             self.put(record, event.SerializeToString(deterministic=True))
 
     # -- writing ---------------------------------------------------------------------------------------------------
@@ -321,15 +326,17 @@ class Ledger(Agent):
 
     @every(WATCH_S)
     async def _watch(self, ctx: Context) -> None:
-        """Logs lost records at once; the audit log can record them only when it is written again. Has long answers
-        recorded before they end."""
+        """Log lost records at once, and record the chunks so far of long streaming replies.
+
+        The audit log itself can report a loss only after writing has resumed.
+        """
         self._intake.take_begun(LONGEST_S)
         if self.lost > self._told_lost:
-            ctx.log.error("the log is behind: records were not taken", lost=self.lost - self._told_lost, all=self.lost)
+            ctx.log.error("the log is behind: records were dropped", lost=self.lost - self._told_lost, all=self.lost)
             self._told_lost = self.lost
 
     async def _append(self, entries: list[bytes], ctx: Context) -> int:
-        """Writes records, again and again until the store takes them."""
+        """Write records, and retry until the store accepts them."""
         self._in_hand = len(entries)
         while True:
             try:
@@ -344,8 +351,8 @@ class Ledger(Agent):
                 await asyncio.sleep(self.config.retry_s)
 
     def _break(self, error: LedgerInvalid, batch: Sequence[Taken], ctx: Context) -> None:
-        """Another process has taken the log. This agent writes no more, and further records raise an error."""
-        ctx.log.error("the log is not this agent's any more", error=str(error), records=len(batch) + self.waiting)
+        """Stop writing because another process has taken over the log. Further records raise an error."""
+        ctx.log.error("another process has taken over the log", error=str(error), records=len(batch) + self.waiting)
         self.broken = self._intake.shut = error
         for _, written in batch:
             if written is not None and not written.done():
@@ -369,7 +376,7 @@ class Ledger(Agent):
             self._sealed.clear()
             try:
                 await self._cosign(ctx)
-            except Exception as error:  # the next is cosigned
+            except Exception as error:  # The next checkpoint gets a new attempt.
                 ctx.log.error("a checkpoint was not cosigned", error=repr(error))
 
     async def _cosign(self, ctx: Context) -> None:
@@ -384,9 +391,9 @@ class Ledger(Agent):
             self.witnessed = witnessed
 
     async def _ask(self, name: str, note: Note, ctx: Context) -> NoteSignature | None:
-        """A witness's cosignature; None if it does not answer, or refuses."""
+        """Request a witness's cosignature. Returns None if the witness refuses or does not answer."""
         checkpoint = note.checkpoint
-        for _ in range(2):  # it may hold another size than this log remembers
+        for _ in range(2):  # The witness may hold a different size than this log remembers.
             try:
                 reply = await self._offer(name, note, checkpoint, ctx)
             except AgentBusError as error:
@@ -417,13 +424,13 @@ class Ledger(Agent):
                 self.refused.pop(name, None)
                 return line
         except LedgerInvalid as error:
-            ctx.log.error("a cosignature is not what it claims", witness=name, error=str(error))
+            ctx.log.error("a cosignature is invalid", witness=name, error=str(error))
             return None
-        ctx.log.error("a cosignature is by another key than the witness's", witness=name)
+        ctx.log.error("a cosignature was not made with the witness's key", witness=name)
         return None
 
 
 def _first(ctx: Context) -> str:
-    """The id of the first message of the chain; empty where that is the handled one."""
+    """Return the id of the first message of the causal chain, or empty if that is the message being handled."""
     _, cause = ctx._cause()  # pyright: ignore[reportPrivateUsage]
     return cause.first if ctx.cause and isinstance(cause, Cause) else ""

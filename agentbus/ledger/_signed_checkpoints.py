@@ -1,7 +1,7 @@
-"""Checkpoints, and the signed notes that they travel in. Pure but for the arithmetic of signatures.
+"""Checkpoints, and the signed notes that carry them. This module does no I/O.
 
-Only one form of a note is accepted: exactly the bytes that writing it again gives. Otherwise some bytes could be
-altered unnoticed, because base64 has several forms of one signature.
+Only the canonical encoding of a note is accepted. Otherwise some bytes could be altered unnoticed, because base64 has
+several encodings of one signature.
 
 Reference: C2SP tlog-checkpoint, signed-note, tlog-cosignature.
 """
@@ -18,7 +18,7 @@ from ._merkle import HASH_BYTES
 from ._signers import COSIGNATURE, NOTE, Key, Signer
 
 MAX_NOTE = 64 << 10
-"""Bytes."""
+"""The maximum size of a note, in bytes."""
 MAX_SIGNATURES = 64
 MAX_SIZE = 1 << 63
 
@@ -30,9 +30,9 @@ class Checkpoint:
     """A log's signed state at one size.
 
     Attributes:
-        origin: the log's name.
-        size: the number of records.
-        root: the root of the tree over them.
+        origin: The log's name.
+        size: The number of records.
+        root: The root of the tree over them.
     """
 
     origin: str
@@ -46,19 +46,19 @@ class Checkpoint:
 
     @classmethod
     def parse(cls, text: str) -> Checkpoint:
-        """Reads a checkpoint from a note's text. Lines beyond the third are ignored. Raises `LedgerInvalid`."""
+        """Parse a note's text, which must have exactly three lines. Raises `LedgerInvalid`."""
         lines = text.split("\n")
         if len(lines) == 4 and lines[1].isascii() and lines[1].isdecimal() and len(lines[1]) < 20:
             size, root = int(lines[1]), _decoded(lines[2])
             found = cls(lines[0], size, root)
             if lines[0] and len(root) == HASH_BYTES and size < MAX_SIZE and found.text == text:
                 return found
-        raise LedgerInvalid("not a checkpoint: it takes three lines, of origin, size and root in base64")
+        raise LedgerInvalid("not a checkpoint: expected three lines, with the origin, the size and the root in base64")
 
 
 @dataclass(frozen=True, slots=True)
 class NoteSignature:
-    """A line below a note: whose it is, by name and id, and the signature."""
+    """A signature line of a note, with the signer's name and key id."""
 
     name: str
     key_id: bytes
@@ -66,17 +66,17 @@ class NoteSignature:
 
     @property
     def line(self) -> str:
-        """As it is written."""
+        """The line as it appears in a note."""
         return f"{_DASH}{self.name} {b64encode(self.key_id + self.content).decode()}\n"
 
     @classmethod
     def parse(cls, line: str) -> NoteSignature:
-        """Raises `LedgerInvalid`."""
+        """Parse a signature line. Raises `LedgerInvalid`."""
         name, _, content = line.removeprefix(_DASH).removesuffix("\n").partition(" ")
         decoded = _decoded(content)
         found = cls(name, decoded[:4], decoded[4:])
         if not name or not found.content or found.line != line:
-            raise LedgerInvalid("a signature line that is not: — NAME BASE64")
+            raise LedgerInvalid("a signature line must have the form: — NAME BASE64")
         return found
 
     def is_by(self, key: Key) -> bool:
@@ -89,8 +89,8 @@ class Note:
     """A text and its signatures.
 
     Attributes:
-        text: ends with a newline.
-        signatures: not verified.
+        text: The signed text, which ends with a newline.
+        signatures: The signature lines, which have not been verified.
     """
 
     text: str
@@ -108,7 +108,7 @@ class Note:
         text, blank, below = whole.rpartition("\n\n")
         lines = below.split("\n")
         if not blank or lines[-1] or len(lines) > MAX_SIGNATURES or any(c < " " and c != "\n" for c in whole):
-            raise LedgerInvalid("not a signed note: it takes a text, an empty line, and lines of signatures")
+            raise LedgerInvalid("not a signed note: expected a text, an empty line, and signature lines")
         return cls(text + "\n", tuple(NoteSignature.parse(f"{line}\n") for line in lines[:-1]))
 
     def __bytes__(self) -> bytes:
@@ -124,23 +124,25 @@ class Note:
         lines = [signature for signature in self.signatures if signature.is_by(key)]
         for signature in lines:
             if not _verifies(key, self.text, signature.content):
-                raise LedgerInvalid(f"the signature of {key.name!r} is not of this text: one of them was altered")
+                raise LedgerInvalid(f"the signature of {key.name!r} does not match the text. One of them was altered.")
         return bool(lines)
 
     def plus(self, signatures: Iterable[NoteSignature]) -> Note:
-        """The note with more signatures, each once."""
+        """Return the note with additional signatures, without duplicates."""
         return replace(self, signatures=tuple(dict.fromkeys([*self.signatures, *signatures])))
 
 
 def sign(checkpoint: Checkpoint, signer: Signer) -> Note:
-    """The checkpoint as a note that its log has signed."""
+    """Sign a checkpoint with the log's key."""
     text = checkpoint.text
     return Note(text, (NoteSignature(signer.name, Key.of(signer, NOTE).id, signer.sign(text.encode())),))
 
 
 def cosign(note: Note, signer: Signer, time_s: int) -> NoteSignature:
-    """A witness's line below a note: that at this time, seconds since 1970, it had seen nothing newer of the log, and
-    nothing that contradicts it."""
+    """Create a witness's signature line.
+
+    It states that at `time_s` (seconds since 1970) the witness had seen no newer and no conflicting checkpoint.
+    """
     content = time_s.to_bytes(8, "big") + signer.sign(_cosigned(note.text, time_s))
     return NoteSignature(signer.name, Key.of(signer, COSIGNATURE).id, content)
 
@@ -149,7 +151,7 @@ def open_checkpoint(content: bytes, key: Key | None = None) -> tuple[Note, Check
     """Reads a note that the log's key has signed, and its checkpoint. Without a key no signature is verified.
 
     Raises:
-        LedgerInvalid: it is no note, no checkpoint, of another origin, or not signed by the key.
+        LedgerInvalid: The content is not a note with a checkpoint, has another origin, or is not signed by the key.
     """
     note = Note.parse(content)
     checkpoint = note.checkpoint
@@ -161,8 +163,10 @@ def open_checkpoint(content: bytes, key: Key | None = None) -> tuple[Note, Check
 
 
 def is_fork(one: bytes, other: bytes, key: Key) -> bool:
-    """Whether two notes prove that the log has two versions: both signed by its key, of one size, with different roots.
-    Raises `LedgerInvalid` if one of them is not the log's."""
+    """Return whether two notes prove a fork: the log's key has signed both, with the same size and different roots.
+
+    Raises `LedgerInvalid` if a note does not belong to the log.
+    """
     first, second = open_checkpoint(one, key)[1], open_checkpoint(other, key)[1]
     return first.size == second.size and first.root != second.root
 

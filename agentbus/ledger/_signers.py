@@ -1,6 +1,6 @@
 """Signing keys (`Signer`), and public keys to verify signatures (`Key`).
 
-Ed25519 by PyNaCl, which the extra ``security`` installs.
+The signatures are Ed25519 and need PyNaCl, which the extra ``security`` installs.
 
 Reference: C2SP signed-note (key ids, verifier keys); C2SP tlog-cosignature (type 4); RFC 8032.
 """
@@ -32,8 +32,8 @@ class Signer(Protocol):
     """An object that signs with a private key.
 
     Attributes:
-        name: of the key: a log's origin, or a witness's name; no spaces, no ``+``.
-        public: the Ed25519 public key, 32 bytes.
+        name: The key's name, which is a log's origin or a witness's name. It contains no spaces and no ``+``.
+        public: The Ed25519 public key, 32 bytes.
     """
 
     @property
@@ -41,7 +41,7 @@ class Signer(Protocol):
     @property
     def public(self) -> bytes: ...
     def sign(self, message: bytes, /) -> bytes:
-        """The Ed25519 signature, 64 bytes."""
+        """Return the 64-byte Ed25519 signature of a message."""
         ...
 
 
@@ -50,9 +50,9 @@ class Signing:
     """A `Signer` for a key that another object holds, such as an identity's: ``Signing(origin, pair.key, pair.sign)``.
 
     Attributes:
-        name: of the key.
-        public: 32 bytes.
-        sign: returns the Ed25519 signature of bytes.
+        name: The key's name.
+        public: The public key, 32 bytes.
+        sign: Returns the Ed25519 signature of bytes.
     """
 
     name: str
@@ -69,8 +69,8 @@ class Ed25519:
     """A `Signer` whose key is held in memory.
 
     Args:
-        name: of the key.
-        seed: the private key, 32 bytes; by default a new one.
+        name: The key's name.
+        seed: The private key, 32 bytes; by default a new one.
     """
 
     __slots__ = ("_key", "name", "public")
@@ -97,8 +97,8 @@ class Key:
     """A public key that verifies signatures, written ``name+id+base64`` (a *vkey*).
 
     Attributes:
-        name: the signer's.
-        public: 32 bytes.
+        name: The signer's name.
+        public: The public key, 32 bytes.
         kind: `NOTE` or `COSIGNATURE`.
     """
 
@@ -119,12 +119,12 @@ class Key:
             name, key_id, content = parts
             decoded = b64decode(content, validate=True)
         except (ValueError, Error):
-            raise ConfigurationError(f"{text!r} is no verifier key: it is written name+id+base64") from None
+            raise ConfigurationError(f"{text!r} is not a verifier key. The format is name+id+base64.") from None
         key = cls(name, decoded[1:], decoded[0] if decoded else 0)
         if key.kind not in (NOTE, COSIGNATURE) or len(key.public) != PUBLIC_BYTES:
             raise ConfigurationError(f"{text!r}: an Ed25519 key of type 1 or 4 is needed")
         if key.id.hex() != key_id or str(key) != text.strip():
-            raise ConfigurationError(f"{text!r}: name, id and key do not belong together: copy it whole")
+            raise ConfigurationError(f"{text!r}: name, id and key do not belong together. Copy the complete key.")
         return key
 
     @property
@@ -133,7 +133,7 @@ class Key:
         return sha256(self.name.encode() + b"\n" + bytes([self.kind]) + self.public).digest()[:4]
 
     def verifies(self, message: bytes, signature: bytes) -> bool:
-        """Whether the signature is of this key and of exactly this message."""
+        """Return whether this key made the signature for exactly this message."""
         if len(signature) != SIGNATURE_BYTES:
             return False
         nacl = _nacl()
@@ -150,9 +150,11 @@ class Key:
 
 
 def check_key_name(name: str) -> str:
-    """The name, if it can be a key's. Raises `ConfigurationError`."""
+    """Return `name`, or raise `ConfigurationError` if it is not a valid key name."""
     if not _NAME.fullmatch(name):
-        raise ConfigurationError(f"{name!r} is no name of a key: write one without spaces, control characters and '+'")
+        raise ConfigurationError(
+            f"{name!r} is not a valid key name. Use a name without spaces, control characters and '+'"
+        )
     return name
 
 

@@ -1,8 +1,7 @@
-"""Places for a log: files by path, and a journal of records that are in no tile yet. `Folder` and `InBucket` are such
-places.
+"""The storage interface of a log, and `InBucket`, which implements it on a key-value bucket.
 
-Invariants of both: data is durable after `write` or `append` has returned; a file exists completely or not at all; only
-the end of a journal may be incomplete, never its middle.
+A store holds files by path, and a journal of the records that are not yet in a tile. Data is durable when `write` or
+`append` has returned. A file exists completely or not at all, and only the end of a journal can be incomplete.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from ..transports._stream_specs import ONE, default
 from ._tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
 Batch = tuple[int, list[bytes]]
-"""The number of the first of some records, and they."""
+"""The index of the first record of a batch, and the batch's records."""
 
 JOURNAL = "journal/"
 CHECKPOINT = "checkpoint"
@@ -29,11 +28,11 @@ WITNESSED = "witnessed"
 MAX_BYTES = default(1 << 30)
 """The default size of a log's bucket."""
 _AT_ONCE = 256
-"""Files in one commit of a bucket."""
+"""The number of files in one commit of a bucket."""
 
 
 class Files(Protocol):
-    """Files by path."""
+    """Storage for whole files, which are addressed by path."""
 
     async def open(self, transport: Transport, realm: str) -> None:
         """Called first, with the agent's transport and realm. Raises `LedgerInvalid` if there is another writer."""
@@ -53,11 +52,11 @@ class Files(Protocol):
 
 
 class LogStore(Files, Protocol):
-    """A place for a log.
+    """Storage for the files and the journal of a log.
 
     Attributes:
-        max_entry: bytes of a record at most; known when it is open.
-        torn: bytes of an interrupted write, cut off from the journal's end when it was read.
+        max_entry: The maximum size of a record in bytes. It is known after `open`.
+        torn: The size of an interrupted write that was truncated from the journal when it was read.
     """
 
     max_entry: int
@@ -70,7 +69,7 @@ class LogStore(Files, Protocol):
         ...
 
     async def settle(self) -> None:
-        """Waits until all files that were put are durable. Raises `StorageFailed`: put all of them again."""
+        """Wait until all files from `put` are durable. After `StorageFailed`, the caller must put all of them again."""
         ...
 
     async def remove(self, paths: Iterable[str]) -> None:
@@ -82,17 +81,16 @@ class LogStore(Files, Protocol):
         ...
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:
-        """Adds records to the journal, of which the first has number `first`. Raises `StorageFailed`: they may not be
-        stored; make the same call again."""
+        """Append records to the journal, starting at index `first`. After `StorageFailed`, repeat the same call."""
         ...
 
     async def journal(self) -> list[Batch]:
-        """The journal's records, by number. An incomplete end is cut off. Raises `LedgerInvalid`: it is damaged
-        elsewhere."""
+        """Return the journal's batches in order, and truncate an incomplete end. Other damage raises
+        `LedgerInvalid`."""
         ...
 
     async def turn_journal(self) -> None:
-        """Called between two calls of `append`. Later records must survive when earlier ones are dropped."""
+        """Start a new segment between two calls of `append`, so that earlier records can be dropped separately."""
         ...
 
     async def drop_journal(self, before: int) -> None:
@@ -101,16 +99,16 @@ class LogStore(Files, Protocol):
 
 
 class InBucket:
-    """A `LogStore` in a key-value bucket of a transport's streams: over NATS, JetStream.
+    """Stores a log in a key-value bucket of the transport, which is JetStream on NATS.
 
     A second writer fails at its first record, because each record is created once under its number.
 
     Args:
-        name: the bucket's.
-        under: the first token of all of its keys: several logs may share a bucket. In a realm of identities, whose
-            agents write keys under their own names only, the name of the agent that keeps the log.
-        replicas: copies in a cluster, 1 to 5.
-        max_bytes: the largest size of the bucket; -1 for no limit.
+        name: The bucket's name.
+        under: The first token of all keys, so that several logs can share a bucket. In a realm with identities, agents
+            may write only under their own names, so use the name of the agent that keeps the log.
+        replicas: The number of replicas in a cluster, from 1 to 5.
+        max_bytes: The largest size of the bucket; -1 for no limit.
     """
 
     torn = 0
@@ -156,7 +154,7 @@ class InBucket:
         await self.write(files)
 
     async def settle(self) -> None:
-        """See `LogStore`: each was durable when it was put."""
+        """Do nothing, because `put` already makes each file durable."""
 
     async def remove(self, paths: Iterable[str]) -> None:
         """See `LogStore`."""
@@ -189,7 +187,7 @@ class InBucket:
         try:
             await self._bucket.create(self._under + path, content)
         except Conflict:
-            if await self.read(path) != content:  # else it is this call's, made before
+            if await self.read(path) != content:  # Equal content comes from an earlier attempt of this call.
                 raise LedgerInvalid(
                     f"record {first} is there already: somebody else writes this log", index=first
                 ) from None

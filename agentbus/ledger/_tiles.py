@@ -1,7 +1,7 @@
-"""A Merkle tree in tiles: the layout of its files, and the right edge of a growing tree. Pure.
+"""Store a Merkle tree as tiles: the file layout, and the right edge of a growing tree. This module does no I/O.
 
-A tile is 256 hashes of one level, a bundle is the 256 records below a tile of level 0. The tiles of the right edge are
-partial; all others never change.
+A tile is 256 hashes of one level, and a bundle is the 256 records below a tile of level 0. The tiles of the right edge
+are partial; all others never change.
 
 Reference: C2SP tlog-tiles.
 """
@@ -21,7 +21,7 @@ WIDTH = 256
 """Hashes of a full tile, and records of a full bundle."""
 HEIGHT = 8
 MAX_ENTRY = (1 << 16) - 1
-"""Bytes of a record: its length is told in two."""
+"""The maximum size of a record, whose length is stored in two bytes."""
 BUNDLE = -1
 """The level that stands for bundles."""
 
@@ -40,7 +40,7 @@ class TileAddress(NamedTuple):
 
     @property
     def path(self) -> str:
-        """Its path."""
+        """The file's path below the log's folder."""
         digits = f"{self.number:d}"
         digits = digits.zfill(-(-len(digits) // 3) * 3)
         groups = [digits[at : at + 3] for at in range(0, len(digits), 3)]
@@ -50,7 +50,7 @@ class TileAddress(NamedTuple):
 
     @property
     def first(self) -> int:
-        """The first record below it."""
+        """The index of the first record that this tile or bundle covers."""
         return self.number << HEIGHT * (max(self.level, 0) + 1)
 
 
@@ -76,7 +76,7 @@ def edge(size: int) -> list[TileAddress]:
 
 
 def tile_of(level: int, index: int) -> tuple[int, int, slice]:
-    """Where a perfect subtree's hash is found: the tile's level and number, and which of its hashes give it."""
+    """Locate a perfect subtree. Returns a tile's level and number, and the slice of its hashes that gives the root."""
     height = level % HEIGHT
     number = index >> (HEIGHT - height)
     first = (index << height) % WIDTH
@@ -89,12 +89,12 @@ def hashes_in(tile: bytes) -> list[bytes]:
 
 
 def encode_bundle(entries: Iterable[bytes]) -> bytes:
-    """Records behind their lengths, each in two bytes, big-endian."""
+    """Concatenate records, each after its length as two big-endian bytes."""
     return b"".join([len(entry).to_bytes(2, "big") + entry for entry in entries])
 
 
 def split_bundle(content: bytes) -> tuple[list[bytes], bool]:
-    """The records of a bundle as far as its lengths lead, and whether they lead to its end."""
+    """Return the complete records of a bundle, and whether they fill the bundle exactly."""
     entries: list[bytes] = []
     at, end = 0, len(content)
     while at < end:
@@ -107,7 +107,7 @@ def split_bundle(content: bytes) -> tuple[list[bytes], bool]:
 
 
 def decode_bundle(content: bytes) -> list[bytes]:
-    """The records of a bundle. Raises `LedgerInvalid` with the number of those that are whole, as `index`."""
+    """Return the records of a bundle. Raises `LedgerInvalid`, whose `index` is the number of complete records."""
     entries, whole = split_bundle(content)
     if not whole:
         raise LedgerInvalid(f"the record {len(entries)} of the bundle is cut off", index=len(entries))
@@ -119,9 +119,9 @@ class Snapshot:
     """A tree at one moment.
 
     Attributes:
-        size: leaves.
-        root: over all of them.
-        files: the tiles and bundles that were filled since the last snapshot, and the partial ones of the edge.
+        size: The number of leaves.
+        root: The root hash.
+        files: The tiles and bundles that were filled since the last snapshot, and the partial ones of the edge.
     """
 
     size: int
@@ -130,12 +130,11 @@ class Snapshot:
 
 
 class Tail:
-    """The right edge of a growing tree: the part that is not in full tiles yet, and the tiles filled since the last
-    snapshot.
+    """The right edge of a growing tree: the partial tiles, and the tiles that were filled since the last snapshot.
 
     Attributes:
-        size: leaves.
-        filled: full tiles and bundles that no snapshot has returned yet, by path.
+        size: The number of leaves.
+        filled: Full tiles and bundles that no snapshot has returned yet, by path.
     """
 
     __slots__ = ("_entries", "_rows", "filled", "size")
@@ -161,7 +160,7 @@ class Tail:
         return tail
 
     def extend(self, entries: Iterable[bytes]) -> None:
-        """Takes the next records, of `MAX_ENTRY` bytes at most."""
+        """Append records, each of at most `MAX_ENTRY` bytes."""
         rest = iter(entries)
         while part := list(islice(rest, WIDTH - self.size % WIDTH)):
             self._entries += part
@@ -187,19 +186,19 @@ class Tail:
         return self._rows[level] if level < len(self._rows) else ()
 
     def agrees(self) -> bool:
-        """Whether the records of the edge are those whose hashes are there."""
+        """Return whether the records of the right edge match its leaf hashes."""
         return list(map(leaf_hash, self._entries)) == self._rows[0]
 
     def root(self) -> bytes:
-        """Of all leaves."""
-        smaller: list[bytes] = []  # the root of what is right of the perfect subtrees of a level
+        """Return the root hash over all leaves so far."""
+        smaller: list[bytes] = []  # The root of the leaves to the right of a level's perfect subtrees.
         for row in self._rows:
             if whole := [*row, *smaller]:
                 smaller = [root_of(whole)]
         return root_of(smaller)
 
     def snapshot(self) -> Snapshot:
-        """The present tree. It includes each new file once."""
+        """Return the current tree. Each newly filled file appears in only one snapshot."""
         files = list(self.filled.items())
         self.filled = {}
         for place in edge(self.size):

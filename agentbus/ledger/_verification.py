@@ -1,8 +1,8 @@
-"""Audits a log: hashes all of it again, from its files alone, and compares it with checkpoints.
+"""Download and audit a log. An audit rehashes the whole log from its files, and compares it with checkpoints.
 
 Records and tiles must agree with the root that the log has signed, and with the roots of all checkpoints that witnesses
-hold. A log that was altered and signed anew agrees with itself, but not with the witnesses. The audit finds an
-alteration by going down from the root: a tile is right if its own root is the hash in a right tile above.
+hold. A log that was altered and signed again agrees with itself, but not with the witnesses. The audit finds an
+alteration by going down from the root: a tile is correct if its root matches the hash in a correct tile above it.
 
 Reference: RFC 6962, section 2.1; C2SP tlog-tiles.
 """
@@ -25,9 +25,9 @@ from ._store import CHECKPOINT, JOURNAL, WITNESSED, Batch, Files
 from ._tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, place_of
 
 MAX_FINDINGS = 10_000
-"""More are not listed."""
+"""The maximum number of findings in a report."""
 AT_ONCE = 256
-"""Files that are held in memory."""
+"""The number of files that a download holds in memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,13 +35,13 @@ class Report:
     """The result of an audit.
 
     Attributes:
-        checkpoint: the checkpoint in the log's folder; None if there is none yet, or it can't be read.
-        findings: the faults; empty for an unaltered log.
-        pending: records in the journal that no checkpoint covers yet. In its first second a log has no checkpoint at
+        checkpoint: The checkpoint in the log's folder; None if there is none yet, or it can't be read.
+        findings: The faults; empty for an unaltered log.
+        pending: Records in the journal that no checkpoint covers yet. In its first second a log has no checkpoint at
             all.
-        agreed: the size of the largest checkpoint with which the log agrees, among those given and the witnessed one in
+        agreed: The size of the largest checkpoint with which the log agrees, among those given and the witnessed one in
             its folder; 0 without one.
-        witnessed: the same, when cosignatures were verified; else 0.
+        witnessed: The same, when cosignatures were verified; else 0.
     """
 
     checkpoint: Checkpoint | None
@@ -57,7 +57,7 @@ class Report:
 
     @property
     def first_broken(self) -> int | None:
-        """The number of the first doubtful record."""
+        """The index of the first doubtful record, or None."""
         return min((finding.index for finding in self.findings if finding.index is not None), default=None)
 
 
@@ -67,18 +67,18 @@ def verify(
     """Audits the log in a folder; it may be growing meanwhile.
 
     Args:
-        folder: the log's folder.
-        keys: the log's key (of type `NOTE`), and its witnesses' keys (of type `COSIGNATURE`). Without the log's key no
+        folder: The log's folder.
+        keys: The log's key (of type `NOTE`), and its witnesses' keys (of type `COSIGNATURE`). Without the log's key no
             signature is verified, so anybody may have rewritten the files.
-        checkpoints: notes that witnesses hold of this log.
-        quorum: how many witnesses must have cosigned the witnessed checkpoint in the folder; by default all whose keys
+        checkpoints: Notes that witnesses hold of this log.
+        quorum: How many witnesses must have cosigned the witnessed checkpoint in the folder; by default all whose keys
             are given. A checkpoint in `checkpoints` needs one at least.
     """
     return _Audit(folder, list(keys), quorum).run(checkpoints)
 
 
 class _Audit:
-    """One audit."""
+    """Collects the findings of one call of `verify`."""
 
     def __init__(self, folder: Path, keys: list[Key], quorum: int | None) -> None:
         self._folder = folder
@@ -88,12 +88,12 @@ class _Audit:
         self._findings: list[Finding] = []
 
     def run(self, given: Sequence[bytes]) -> Report:
-        # Both before the checkpoint, which is written between them: so a log that grows meanwhile shows no gap.
+        # Read both before the checkpoint, which the writer stores between them, so that a growing log shows no gap.
         batches, beside = self._read_journal(), self._beside()
         paths = LogDirectory(self._folder).paths()
         begins = bool(batches) and batches[0][0] == 0 and beside is None and not given
         if begins and not any(path == CHECKPOINT or place_of(path) for path in paths):
-            return self._report(None, sum(len(entries) for _, entries in batches))  # it has just begun
+            return self._report(None, sum(len(entries) for _, entries in batches))  # The log has no checkpoint yet.
         own = self._own()
         if own is None:
             return self._report(None)
@@ -103,7 +103,7 @@ class _Audit:
         reader = Reader(self._folder, own.size)
         comparison = TreeComparison(reader, own.root)
         self._findings += comparison.run({other.size for _, other in others if other.size <= own.size})
-        self._strays(reader, paths)  # these may tell where a log was written anew, which roots do not
+        self._strays(reader, paths)  # Unlike roots, old tiles can show where a log was rewritten.
         agreed = self._agree(own, others, comparison.roots)
         pending = self._journal(reader, batches)
         return self._report(own, pending, agreed)
@@ -144,7 +144,7 @@ class _Audit:
     def _others(
         self, given: Sequence[bytes], beside: bytes | None, own: Checkpoint
     ) -> Iterator[tuple[str, Checkpoint]]:
-        """The checkpoints of witnesses: those that were handed over, and that which lies with the log."""
+        """Yield the valid witnessed checkpoints among the given notes and the note in the log's folder."""
         notes = [(f"checkpoint {number} given", content) for number, content in enumerate(given, 1)]
         if beside is not None:
             notes.append((WITNESSED, beside))
@@ -166,12 +166,12 @@ class _Audit:
                 yield name, checkpoint
 
     def _agree(self, own: Checkpoint, others: Sequence[tuple[str, Checkpoint]], roots: Mapping[int, bytes]) -> int:
-        """Compares the roots at the checkpoints' sizes; returns the largest of a witness's that is as it says."""
+        """Compare the witnesses' checkpoints with the computed roots, and return the largest size that matches."""
         agreed = 0
         good = [checkpoint.size for _, checkpoint in others if roots.get(checkpoint.size) == checkpoint.root]
         for name, checkpoint in others:
             if checkpoint.size > own.size:
-                text = f"{name}: it is of {checkpoint.size} records, and the log has {own.size}: it was cut off"
+                text = f"{name}: it covers {checkpoint.size} records, but the log has {own.size}: it was cut off"
                 self._find(text, own.size)
             elif roots.get(checkpoint.size) == checkpoint.root:
                 agreed = max(agreed, checkpoint.size)
@@ -186,7 +186,7 @@ class _Audit:
     def _broken_before(self, size: int) -> bool:
         return any(found.index is not None and found.index < size for found in self._findings)
 
-    # -- what else lies there --------------------------------------------------------------------------------------
+    # -- the journal and other files -----------------------------------------------------------------------------------
 
     def _read_journal(self) -> list[Batch]:
         disk = LogDirectory(self._folder)
@@ -196,8 +196,11 @@ class _Audit:
                 batches = disk.journal(mend=False)
             except FileNotFoundError:
                 if attempt + 1 < ATTEMPTS:
-                    continue  # the log's writer has just dropped it
-                self._find("the journal can't be read: it is dropped faster than that", path=JOURNAL)
+                    continue  # The log's writer has just deleted a segment.
+                self._find(
+                    "the journal can't be read: the writer deletes its segments faster than they can be read",
+                    path=JOURNAL,
+                )
             except LedgerInvalid as error:
                 self._find(str(error), error.index, error.path)
             except OSError as error:
@@ -205,7 +208,7 @@ class _Audit:
             else:
                 if disk.torn and not written:
                     end = batches[-1][0] + len(batches[-1][1]) if batches else None
-                    self._find(f"the last {disk.torn} bytes of the journal are no whole record", end, JOURNAL)
+                    self._find(f"the last {disk.torn} bytes of the journal are not a complete record", end, JOURNAL)
                 return batches
             break
         return []
@@ -219,7 +222,7 @@ class _Audit:
                 self._find(f"record {end} is missing in the journal", end, JOURNAL)
             for index, entry in enumerate(entries, first):
                 if index < reader.size and not self._is(bundle, index, entry):
-                    self._find(f"the journal has another record {index} than the log", index, JOURNAL)
+                    self._find(f"record {index} differs between the journal and the log", index, JOURNAL)
             end = max(end, first + len(entries))
         return end - reader.size
 
@@ -227,12 +230,12 @@ class _Audit:
         try:
             entries, whole = bundle(index // WIDTH)
         except LedgerInvalid:
-            return True  # it was found already that the log's is not there
+            return True  # The missing bundle has already been reported.
         return not whole or entries[index % WIDTH] == entry
 
     def _strays(self, reader: Reader, paths: Iterable[str]) -> None:
-        """Checks files that do not belong to a log of this size. A narrower, older tile must be the beginning of the
-        wider one."""
+        """Check the files that do not belong to a log of this size. An older tile must be a prefix of the wider
+        tile."""
         known = (CHECKPOINT, WITNESSED)
         for path in paths:
             if path in known or path == LOCK or path.startswith(JOURNAL) or path.endswith(TEMPORARY):
@@ -243,10 +246,10 @@ class _Audit:
                 continue
             now = reader.place(place.level, place.number)
             if 0 < place.width < now.width and (first := self._differs(reader, now, place)) is not None:
-                self._find(f"{path}, of the past, is not what {now.path} begins with", first, path)
+                self._find(f"the older file {path} is not a prefix of {now.path}", first, path)
 
     def _lacks(self, size: int, paths: Iterable[str]) -> bool:
-        """Whether too many bundles are missing to look for each: anybody can write down a size."""
+        """Return whether too many bundles are missing to check each one. A forged checkpoint can claim any size."""
         widths: dict[int, int] = {}
         for place in filter(None, map(place_of, paths)):
             if place.level == BUNDLE:
@@ -265,7 +268,7 @@ class _Audit:
         try:
             whole, content = reader.find(now)[1], content_of(self._folder / past.path)
         except (LedgerInvalid, FileNotFoundError):
-            return None  # found already, or gone already
+            return None  # The fault has already been reported, or the file has been removed.
         except OSError:
             return past.first
         if whole.startswith(content) and (past.level == BUNDLE or len(content) == 32 * past.width):
@@ -283,17 +286,17 @@ async def download(store: Files, folder: Path) -> Checkpoint:
     """Copies a log, up to its newest checkpoint, into an empty folder. Nothing is verified; call `verify` afterwards.
 
     Args:
-        store: the log's store, open. Its writer may go on meanwhile.
-        folder: the destination; created if it is missing.
+        store: The log's open store. Its writer may continue meanwhile.
+        folder: The destination; created if it is missing.
 
     Raises:
-        LedgerInvalid: there is no checkpoint, or a file is missing.
-        StorageFailed: the folder can't be written, or the store can't be read.
+        LedgerInvalid: There is no checkpoint, or a file is missing.
+        StorageFailed: The folder can't be written, or the store can't be read.
     """
     for attempt in range(1, ATTEMPTS + 1):
         try:
             return await _copied(store, folder)
-        except LedgerInvalid:  # at the edge, the writer may have replaced it
+        except LedgerInvalid:  # The writer may have replaced a partial tile.
             if attempt == ATTEMPTS:
                 raise
     raise AssertionError("unreachable")
@@ -302,7 +305,7 @@ async def download(store: Files, folder: Path) -> Checkpoint:
 async def _copied(store: Files, folder: Path) -> Checkpoint:
     witnessed, content = await store.read(WITNESSED), await store.read(CHECKPOINT)
     if content is None:
-        raise LedgerInvalid("there is no checkpoint: is it a log?", path=CHECKPOINT)
+        raise LedgerInvalid("there is no checkpoint. Check that the store holds an audit log.", path=CHECKPOINT)
     checkpoint = open_checkpoint(content)[1]
     disk = LogDirectory(folder)
     files: list[File] = []
@@ -324,7 +327,7 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
 
 
 def places(size: int) -> Iterator[TileAddress]:
-    """All tiles and bundles of a log; those of the edge first, as they are replaced soonest."""
+    """Yield all tiles and bundles of a log. The right edge comes first, because it is replaced soonest."""
     level = BUNDLE
     while count := size >> HEIGHT * max(level, 0):
         for number in reversed(range(-(-count // WIDTH))):

@@ -1,7 +1,7 @@
-"""`Witness`: the agent that cosigns other logs' checkpoints, if they continue those that it has cosigned before.
+"""The `Witness` agent, which cosigns a log's checkpoint if it extends the checkpoints cosigned before.
 
-A checkpoint is durable at the witness before its cosignature is sent. A witness does not read records. It makes sure
-that everybody sees the same log.
+The witness stores a checkpoint durably before it sends its cosignature. It does not read records, and only ensures that
+everybody sees the same log.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ class Witness(Agent):
     """Cosigns the checkpoints of logs.
 
     Args:
-        store: the place for its own files: a `Folder`, or `InBucket`, that nothing else uses.
-        signer: its key. The same key must not sign anything else.
-        logs: the keys of the logs that it cosigns.
-        clock: seconds since 1970.
+        store: A `Folder` or `InBucket` for the witness's files, which nothing else uses.
+        signer: The witness's key, which must not sign anything else.
+        logs: The keys of the logs that it cosigns.
+        clock: Seconds since 1970.
     """
 
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
@@ -72,7 +72,7 @@ class Witness(Agent):
         found = [(_EVIDENCE.index(key[1]), key[2], one) for key, one in self._evidence.items() if key[0] == origin]
         return [one for _, _, one in sorted(found, key=lambda each: each[:2])]
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     @on_start
     async def _begin(self, ctx: Context) -> None:
@@ -102,22 +102,22 @@ class Witness(Agent):
     async def _end(self, ctx: Context) -> None:
         await self._store.close()
 
-    # -- asked -----------------------------------------------------------------------------------------------------
+    # -- requests ------------------------------------------------------------------------------------------------------
 
     @rpc(CosignRequest, CosignReply)
     async def cosign(self, request: CosignRequest, ctx: Context) -> CosignReply:
-        """Answers a request to cosign a checkpoint. Raises `Refused`: the log is unknown, or has not signed it."""
+        """Answer a request to cosign a checkpoint. Raises `Refused` if the log is unknown or has not signed it."""
         try:
             claimed = Note.parse(request.checkpoint).checkpoint.origin
             key = self._logs.get(claimed)
             if key is None:
-                raise LedgerInvalid(f"no log of the name {claimed!r} is known here")
+                raise LedgerInvalid(f"no log named {claimed!r} is known here")
             note, checkpoint = open_checkpoint(request.checkpoint, key)
         except LedgerInvalid as error:
             raise Refused(str(error)) from None
         if len(request.proof) > MAX_PROOF:
             raise Refused(f"a proof of {len(request.proof)} hashes: {MAX_PROOF} are enough for any log")
-        note = Note(note.text, _by(note, key))  # what others have written below it is none of ours
+        note = Note(note.text, _by(note, key))  # Drop all signatures except the log's own.
         offered = OfferedCheckpoint(
             checkpoint=checkpoint, note=bytes(note), old_size=request.old_size, proof=tuple(request.proof)
         )
@@ -171,6 +171,6 @@ def _by(note: Note, key: Key) -> tuple[NoteSignature, ...]:
 
 
 def _path(origin: str, outcome: Outcome | None = None, number: int = 0, which: str = "") -> str:
-    """The folder for a log. It is a hash, as the log's name may not be a valid path."""
+    """Return the path of a log's file. The folder is a hash, because the log's name may not be a valid path."""
     log = sha256(origin.encode()).hexdigest()[:32]
     return f"witness/{log}/checkpoint" if outcome is None else f"witness/{log}/{outcome.value}/{number}/{which}"

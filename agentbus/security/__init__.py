@@ -1,11 +1,14 @@
-"""Identities: keys, enrolments, and signed frames.
+"""Identities for nodes: keys, enrolments and signed frames.
 
-* `KeyPair`, `Kind`: secret keys in NATS's form, which show their public half only
-* `Credentials`, `RealmFile`: an enrolled identity's keys and signatures, and the facts about its realm
-* `Enrolment`: under which names a key may speak, in a realm, until when; `signed_enrolment`, `verified_enrolment`
-* `Guard`: signs a node's frames, and accepts frames that are signed, in time and new; `GuardCounters`
+A *realm* is one trust domain. An *enrolment* is a node's certificate in a realm.
 
-Needs the extra ``security``: ``pip install 'agentbus-network[security]'``.
+* `Identity` connects a node with its credentials, and renews them as `RenewalConfig` specifies.
+* `KeyPair` holds a secret key in the NKEY format of NATS, and prints only the public key. `Kind` is its purpose.
+* `Credentials` holds the keys and signatures of an enrolled identity. `RealmFile` holds the realm's public data.
+* `Enrolment` states which names a key may use, and until when. See `signed_enrolment` and `verified_enrolment`.
+* `Guard` signs a node's frames, and rejects forged, expired and replayed frames. `GuardCounters` counts them.
+
+This package needs the extra ``security``: ``pip install 'agentbus-network[security]'``.
 """
 
 from __future__ import annotations

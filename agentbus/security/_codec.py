@@ -1,4 +1,4 @@
-"""Converts enrolments to protobuf and back. Nothing else reads their wire code."""
+"""Convert enrolments to and from protobuf. No other module uses their generated code."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MAX_NAMES = 64
 
 
 def encode_enrolment(enrolment: Enrolment) -> bytes:
-    """The bytes that are signed."""
+    """Return the bytes that the issuer signs."""
     return security_pb2.Enrolment(
         key=enrolment.key,
         realm=enrolment.realm,
@@ -30,9 +30,9 @@ def encode_enrolment(enrolment: Enrolment) -> bytes:
 
 
 def decode_enrolment(body: bytes) -> Enrolment:
-    """The enrolment. Raises `Unauthorized` when the bytes are none."""
+    """Decode an enrolment. Raises `Unauthorized` if the bytes are not a valid enrolment."""
     if len(body) > MAX_BYTES:
-        raise Unauthorized(f"an enrolment of {len(body)} bytes: at most {MAX_BYTES}")
+        raise Unauthorized(f"the enrolment has {len(body)} bytes, but at most {MAX_BYTES} are allowed")
     try:
         message = security_pb2.Enrolment.FromString(body)
         realm, node, role = (
@@ -48,7 +48,7 @@ def decode_enrolment(body: bytes) -> Enrolment:
         raise Unauthorized(f"not an enrolment: {error}") from None
     if len(message.key) != KEY_BYTES or len(message.issuer) != KEY_BYTES or len(names) > MAX_NAMES:
         raise Unauthorized(
-            f"not an enrolment: its keys have {KEY_BYTES} bytes, and it names {MAX_NAMES} agents at most"
+            f"not an enrolment: keys must have {KEY_BYTES} bytes, and at most {MAX_NAMES} agents are allowed"
         )
     return Enrolment(
         key=message.key,

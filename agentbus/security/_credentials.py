@@ -1,7 +1,7 @@
-"""An enrolled identity's credentials, and the file of mode 0600 that holds them.
+"""The credentials of an enrolled identity, their file format, and the TLS settings for connecting with them.
 
-`RealmFile` holds the public facts about a realm that every member knows. `Credentials` hold the secret key, which
-appears in no `repr`, error or log.
+`RealmFile` holds the public data of a realm, which every member knows. `Credentials` also holds the secret key, which
+never appears in a `repr`, an error or a log. Credentials are stored in a file of mode 0600.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from ._keys import SIGNATURE_BYTES, KeyPair, Kind, key_of, read_private
 from ._model import Enrolment
 
 FORM = 1
-"""Of the files written here."""
+"""The version of the file format."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FormerIssuer:
-    """A role's signing key that was replaced.
+    """A signing key of a role that has been replaced.
 
     Attributes:
-        key: its public NKEY, of an account.
-        role: which it issued.
-        until_s: seconds since 1970; durable frames that were signed before are still believed.
+        key: The public NKEY, which is an account key.
+        role: The role that the key issued.
+        until_s: Durable frames signed before this time (seconds since 1970) are still accepted.
     """
 
     key: str
@@ -44,22 +44,22 @@ class FormerIssuer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RealmFile:
-    """The facts about a realm that its members know. None of them is secret.
+    """The public data of a realm, which all its members know.
 
     Attributes:
-        realm: its name.
-        operator, account, system_account: their public NKEYs.
-        roles: each role's signing keys, public NKEYs of accounts, the present one first; a former one stays until
-            what it signed has expired.
-        urls: its servers, ``tls://host:port``.
-        ca: its certificate authority, PEM; empty: the system's.
-        tls_first: its servers expect TLS before they say anything.
-        issued_s: when the operator signed the account that this follows from, seconds since 1970. Members accept
-            nothing older.
-        former: signing keys that were replaced, for durable events that were signed before.
+        realm: The realm's name.
+        operator, account, system_account: The public NKEYs of the operator and of the two accounts.
+        roles: The signing keys of each role, as public account NKEYs, with the current key first. A previous key stays
+            until the enrolments that it signed have expired.
+        urls: The servers, as ``tls://host:port``.
+        ca: The realm's certificate authority in PEM format. If it is empty, the system's authorities are trusted.
+        tls_first: Whether the servers expect the TLS handshake before they send anything.
+        issued_s: When the operator signed the account that this data comes from, in seconds since 1970. Members reject
+            older data.
+        former: Replaced signing keys, for verifying durable events that were signed earlier.
 
     Raises:
-        ConfigurationError: a key or a name is not valid.
+        ConfigurationError: A key or a name is not valid.
     """
 
     realm: str
@@ -84,25 +84,25 @@ class RealmFile:
 
     @property
     def issuers(self) -> Issuers:
-        """The signing keys to trust for frames and enrolments, 32 bytes each, with the role that each issues."""
+        """The trusted signing keys (32 bytes each), with the role that each key issues."""
         return {key_of(public, Kind.ACCOUNT): role for role, keys in self.roles.items() for public in keys}
 
     def keys_of(self, role: str) -> tuple[bytes, ...]:
-        """The keys that issue a role, the present one first, 32 bytes each; none for a role that is not there."""
+        """Return the keys (32 bytes each) that issue a role, with the current key first. An unknown role has none."""
         return tuple(key_of(public, Kind.ACCOUNT) for public in self.roles.get(role, ()))
 
     @property
     def former_issuers(self) -> FormerIssuers:
-        """The replaced signing keys to trust for older durable events, each with its role and the time of its end."""
+        """The replaced signing keys that are trusted for older durable events, each with its role and end time."""
         return {key_of(former.key, Kind.ACCOUNT): (former.role, former.until_s) for former in self.former}
 
     @property
     def url(self) -> str:
-        """The URL of all servers, for a transport."""
+        """The URLs of all servers as one string, for a transport."""
         return ",".join(self.urls)
 
     def as_json(self) -> dict[str, Any]:
-        """The realm as a value for JSON."""
+        """Convert to a value that can be written as JSON."""
         return {
             "realm": self.realm,
             "operator": self.operator,
@@ -118,7 +118,7 @@ class RealmFile:
 
     @classmethod
     def of_json(cls, told: Mapping[str, Any]) -> Self:
-        """The realm from the value of `as_json`. Raises `ConfigurationError`."""
+        """Convert the result of `as_json` back. Raises `ConfigurationError`."""
         try:
             return cls(
                 realm=str(told["realm"]),
@@ -137,16 +137,16 @@ class RealmFile:
 
 
 def former_of(told: Any) -> tuple[FormerIssuer, ...]:
-    """Former issuers as JSON tells of them. Raises `TypeError`, `ValueError`."""
+    """Parse former issuers from JSON data. Raises `TypeError` or `ValueError`."""
     return tuple(FormerIssuer(key=str(key), role=str(role), until_s=int(until)) for key, role, until in told)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reentry:
-    """Lets a node whose enrolment has ended ask for a new one, and do nothing else.
+    """Restricted credentials with which a node can only ask for a new enrolment after its enrolment has expired.
 
     Attributes:
-        jwt, enrolment: as in `Credentials`, in the role ``joiner``.
+        jwt, enrolment: As in `Credentials`, but for the role ``joiner``.
     """
 
     jwt: str = field(repr=False)
@@ -155,15 +155,15 @@ class Reentry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """An identity's credentials.
+    """The secret key of an identity, and the signed documents that authorize it.
 
     Attributes:
-        pair: its key pair.
-        jwt: the user's JWT, for the broker.
-        enrolment: the signed enrolment (`signed_enrolment`), for other nodes.
-        realm: the facts about its realm.
-        epoch_set: the newest signed voter set that it was given; empty for none.
-        reentry: lets it ask for a new enrolment after the old one has ended; None: it is enrolled like a newcomer then.
+        pair: The key pair.
+        jwt: The user JWT, for the broker.
+        enrolment: The signed enrolment (`signed_enrolment`), for other nodes.
+        realm: The public data of the realm.
+        epoch_set: The newest signed voter set that the identity has received, or empty.
+        reentry: Credentials for renewing an expired enrolment. If None, an expired node must enroll like a newcomer.
     """
 
     pair: KeyPair
@@ -180,13 +180,13 @@ class Credentials:
 
     @property
     def asking(self) -> Credentials | None:
-        """The credentials to ask for a new enrolment after the old one has ended; None if there are none."""
+        """The credentials for renewing an expired enrolment, or None if there are none."""
         if self.reentry is None:
             return None
         return replace(self, jwt=self.reentry.jwt, enrolment=self.reentry.enrolment, reentry=None)
 
     def save(self, path: Path | str) -> None:
-        """Into a file of mode 0600, replaced in one step. Raises `ConfigurationError`."""
+        """Atomically write a file of mode 0600. Raises `ConfigurationError`."""
         told = {
             "form": FORM,
             "seed": self.pair.reveal_seed(),
@@ -200,15 +200,18 @@ class Credentials:
 
     @classmethod
     def load(cls, path: Path | str) -> Self:
-        """Loads credentials from a file that no other user may read. Raises `ConfigurationError`, which shows nothing
-        of the content."""
+        """Load credentials from a file that no other user may read.
+
+        Raises:
+            ConfigurationError: The file cannot be used. The message never shows the file's content.
+        """
         text = read_secret(path, "agentbus identity enroll makes one")
-        wrong = f"{path} holds no enrolled identity: agentbus identity enroll makes one"
+        wrong = f"{path} holds no enrolled identity. Create one with agentbus identity enroll."
         try:
             told = json.loads(text)
             if told["form"] != FORM:
                 raise ConfigurationError(
-                    f"{path} is of a format that this agentbus does not know: upgrade agentbus, or enroll again"
+                    f"{path} has a format that this agentbus does not know. Upgrade agentbus, or enroll again."
                 )
             found = cls(
                 pair=KeyPair.from_seed(told["seed"]),
@@ -224,17 +227,19 @@ class Credentials:
         except (KeyError, TypeError, ValueError, AttributeError, SubjectError, Unauthorized):
             raise ConfigurationError(wrong) from None
         if enrolled.key != found.pair.key or enrolled.realm != found.realm.realm:
-            raise ConfigurationError(f"{path}: its enrolment is another's: enroll this identity again")
+            raise ConfigurationError(
+                f"{path}: the enrolment in this file is for a different key or realm. Enroll this identity again."
+            )
         return found
 
 
 def told_reentry(reentry: Reentry | None) -> list[str] | None:
-    """As it stands in JSON."""
+    """Convert re-entry credentials to JSON data."""
     return None if reentry is None else [reentry.jwt, b64encode(reentry.enrolment).decode()]
 
 
 def reentry_of(told: Any) -> Reentry | None:
-    """The value from the result of `told_reentry`. Raises `TypeError`, `ValueError`."""
+    """Convert the result of `told_reentry` back. Raises `TypeError` or `ValueError`."""
     if told is None:
         return None
     jwt, enrolment = told
@@ -242,7 +247,7 @@ def reentry_of(told: Any) -> Reentry | None:
 
 
 def write_secret(path: Path | str, text: str) -> None:
-    """Into a file of mode 0600, replaced in one step. Raises `ConfigurationError`."""
+    """Atomically write a file of mode 0600. Raises `ConfigurationError`."""
     path = Path(path)
     try:
         replace_file(path, text.encode())
@@ -253,7 +258,7 @@ def write_secret(path: Path | str, text: str) -> None:
 
 
 def read_secret(path: Path | str, remedy: str) -> str:
-    """The text of a file that nobody else may read. Raises `ConfigurationError`, with the remedy if there is none."""
+    """Read a file that no other user may read. Raises `ConfigurationError`, with `remedy` if the file is unreadable."""
     path = Path(path)
     try:
         return read_private(path)
@@ -264,10 +269,13 @@ def read_secret(path: Path | str, remedy: str) -> str:
 
 
 def trusting(realm: RealmFile) -> ssl.SSLContext:
-    """Trusts the realm's authority only, or the system's where the realm has none. Raises `ConfigurationError`."""
+    """Return a TLS 1.3 context that trusts only the realm's certificate authority.
+
+    If the realm has no authority, the context trusts the system's authorities. Raises `ConfigurationError`.
+    """
     try:
         context = ssl.create_default_context(cadata=realm.ca or None)
     except ssl.SSLError:
-        raise ConfigurationError("the realm's certificate authority is no certificate: PEM is expected") from None
+        raise ConfigurationError("the realm's certificate authority is not a certificate in PEM format") from None
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     return context

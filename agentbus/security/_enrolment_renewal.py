@@ -1,7 +1,7 @@
-"""Asks an enroller for an enrolment, and renews it before it ends.
+"""The client side of enrolment: ask an enroller for an enrolment, and renew it before it expires.
 
-Invariants: an accepted enrolment is for this key and node, by an issuer that the realm's operator names; a failed
-renewal is logged and tried again.
+An enrolment is accepted only if it is for this key and node, and if the realm's operator has authorized its issuer. A
+failed renewal is logged and retried.
 """
 
 from __future__ import annotations
@@ -40,25 +40,25 @@ from .realm._identity_issuer import Wanted
 from .realm._jwt import decode, former_issuers, signing_keys
 
 MAX_BITS = 24
-"""The hardest puzzle that is solved: it takes some 20 s."""
+"""The hardest proof of work that a newcomer solves. It takes about 20 s."""
 MAX_PUZZLES = 3
 START_S = 3.0
 """Seconds to wait for an enroller, which may have been started a moment ago."""
 COME_BACK_S = 60.0
-"""The longest pause, in seconds, between two attempts after the enrolment has ended."""
+"""The longest pause, in seconds, between two attempts after the enrolment has expired."""
 LOOK_S = 2.0
 """Seconds between two checks whether another program has replaced the credentials."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewcomerEvidence:
-    """A newcomer's proofs.
+    """The secrets and signatures with which a newcomer proves that it may join.
 
     Attributes:
-        join_key: the realm's; empty for none.
-        vouchers: members' signatures for its application; the first is the sponsor's.
-        token: the key that a one-time token is.
-        max_bits: the hardest puzzle that it solves.
+        join_key: The realm's join key, or empty.
+        vouchers: Members' signatures for the application. The first signer is the sponsor.
+        token: The key pair of a one-time token.
+        max_bits: The hardest proof of work that the newcomer solves.
     """
 
     join_key: str = field(default="", repr=False)
@@ -67,7 +67,6 @@ class NewcomerEvidence:
     max_bits: int = MAX_BITS
 
     def proofs(self, application: bytes, solution: bytes = b"") -> Proofs:
-        """The proofs for an application."""
         return Proofs(
             join=join_proof(self.join_key, application) if self.join_key else b"",
             vouchers=self.vouchers,
@@ -78,17 +77,18 @@ class NewcomerEvidence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RenewalConfig:
-    """When to renew an enrolment.
+    """Settings for renewing an enrolment.
 
     Attributes:
-        at: the part of the validity after which to renew.
-        jitter: renew earlier by up to this part of the validity, at random, so that a fleet does not renew at once.
-        retry_s: seconds between two attempts at first; doubled each time, up to a tenth of the validity.
-        timeout_s: seconds of an attempt.
-        valid_s: seconds of validity to ask for; 0: what the enroller gives.
+        at: The fraction of the validity period after which to renew.
+        jitter: Renew earlier by a random fraction of the validity period, up to this value, so that the nodes of a
+            fleet do not all renew at once.
+        retry_s: The first pause between two attempts, in seconds. It doubles up to a tenth of the validity period.
+        timeout_s: The timeout of one attempt, in seconds.
+        valid_s: The validity to ask for, in seconds. With 0, the enroller decides.
 
     Raises:
-        ConfigurationError: out of range.
+        ConfigurationError: A value is out of range.
     """
 
     at: float = 2 / 3
@@ -99,7 +99,9 @@ class RenewalConfig:
 
     def __post_init__(self) -> None:
         if not 0 < self.jitter < self.at < 1 or self.retry_s <= 0 or self.timeout_s <= 0 or self.valid_s < 0:
-            raise ConfigurationError("a renewal comes at a part of the validity between 0 and 1, its jitter below it")
+            raise ConfigurationError(
+                "invalid renewal settings. Use 0 < jitter < at < 1, retry_s > 0, timeout_s > 0 and valid_s >= 0."
+            )
 
 
 class CredentialsHolder(Protocol):
@@ -108,15 +110,15 @@ class CredentialsHolder(Protocol):
     credentials: Credentials
 
     def found(self) -> Credentials | None:
-        """Newer credentials that another program has stored; None if there are none."""
+        """Return newer credentials that another program has stored, or None."""
         ...
 
     async def take(self, credentials: Credentials, *, timeout_s: float = 5.0) -> None:
-        """Replaces the credentials."""
+        """Replace the credentials."""
         ...
 
     async def come_back(self) -> Credentials:
-        """Gets a new enrolment after the old one has ended."""
+        """Get a new enrolment after the old one has expired."""
         ...
 
 
@@ -131,21 +133,20 @@ async def join(
     valid_s: int = 0,
     on_puzzle: Callable[[Challenge], None] = lambda puzzle: None,
 ) -> Credentials:
-    """Asks to enroll a key, through a node that is connected as the realm's joiner. Solves a puzzle if the enroller
-    demands it.
+    """Enroll a key through a node that is connected as the realm's joiner, with a proof of work if one is demanded.
 
     Args:
-        speaker, joiner: the connected node, and its credentials.
-        pair, wanted: the key to enroll, and the node, role and agents to ask for.
-        showing: the newcomer's proofs; a text is the join key.
-        now_s: seconds since 1970.
-        valid_s: seconds to be valid; 0: what the enroller gives.
-        on_puzzle: called with each puzzle before it is solved.
+        speaker, joiner: The connected node, and its credentials.
+        pair, wanted: The key to enroll, and the node, role and agents to ask for.
+        showing: The newcomer's evidence. A string is used as the join key.
+        now_s: Seconds since 1970.
+        valid_s: The validity to ask for, in seconds. With 0, the enroller decides.
+        on_puzzle: Called with each puzzle before it is solved.
 
     Raises:
-        Refused: the enroller does not admit it; the text says why. Or the puzzle is too hard.
-        Unauthorized: the answer is not by this realm's enroller.
-        NoResponders, DeadlineExceeded: no enroller answers.
+        Refused: The enroller does not admit the newcomer, or the puzzle is too hard.
+        Unauthorized: The reply is not from this realm's enroller.
+        NoResponders, DeadlineExceeded: No enroller answers.
     """
     if isinstance(showing, str):
         showing = NewcomerEvidence(join_key=showing)
@@ -160,14 +161,18 @@ async def join(
         if puzzle is None:
             return _granted(grant, request.wish, pair, joiner, wanted, at_s)
         if puzzle.bits > showing.max_bits:
-            raise Refused(f"a puzzle of {puzzle.bits} bits: no more than {showing.max_bits} are solved here")
+            raise Refused(
+                f"the enroller demands a puzzle of {puzzle.bits} bits, but this node solves at most {showing.max_bits}"
+            )
         on_puzzle(puzzle)
         solution = await asyncio.to_thread(solve, puzzle.nonce, pair.key, realm, puzzle.bits)
-    raise Refused(f"{MAX_PUZZLES - 1} puzzles were solved, and the enroller wants another: too slow?")
+    raise Refused(
+        f"{MAX_PUZZLES - 1} puzzles were solved, and the enroller demands another. This machine may be too slow."
+    )
 
 
 async def _asked(speaker: Speaker, request: EnrolmentRequest) -> EnrolmentGrant:
-    """The enroller's answer. Waits a moment for an enroller that may just be starting."""
+    """Send the request, and retry for a moment in case the enroller is still starting."""
     until_s = monotonic() + START_S
     while True:
         try:
@@ -182,7 +187,7 @@ async def renewed(
     speaker: Speaker, held: Credentials, now_s: float, *, fresh: KeyPair | None = None, valid_s: int = 0,
     timeout_s: float = 5.0,
 ) -> Credentials:  # fmt: skip
-    """Renews an enrolment, for the `fresh` key if there is one. Raises as `join`."""
+    """Renew an enrolment, for the key `fresh` if it is given. Raises the same errors as `join`."""
     enrolled = held.enrolled
     pair = fresh or held.pair
     wanted = Wanted(key=pair.key, node=enrolled.node, role=enrolled.role, names=enrolled.names, jobs=enrolled.jobs)
@@ -199,9 +204,12 @@ def _wish(wanted: Wanted, realm: str, now_s: float, valid_s: int) -> Wish:
 def _granted(
     message: EnrolmentGrant, wish: bytes, pair: KeyPair, held: Credentials, wanted: Wanted, now_s: float
 ) -> Credentials:
-    """The issued credentials, if they are what was asked for, by a valid issuer. Raises `Unauthorized`."""
-    # Step 1: who may issue enrolments? The enroller's word does not count for that, only the account, which the
-    # operator has signed. An older account could name issuers that were replaced since.
+    """Check that a grant has a valid issuer and matches the request, and return its credentials.
+
+    Raises `Unauthorized` otherwise.
+    """
+    # Step 1: find out who may issue enrolments. Only the account that the operator has signed counts, not the
+    # enroller's own claim. An older account could name issuers that have since been replaced.
     issued, realm, account_jwt = decode_grant(message)
     known = held.realm
     if (realm.realm, realm.operator, realm.account) != (known.realm, known.operator, known.account):
@@ -211,21 +219,22 @@ def _granted(
         raise Unauthorized("the enroller's answer holds an account that this realm's operator has not signed")
     if account["iat"] < known.issued_s:
         raise Unauthorized(
-            f"what the enroller shows of its realm is {known.issued_s - account['iat']} s older than what is known: is "
-            "its account.jwt that of the operator's last act?"
+            f"the enroller's account is {known.issued_s - account['iat']} s older than the known account. "
+            "Give the enroller the operator's newest account.jwt."
         )
     issuing = signing_keys(account)
     if any(issuing.get(key) != role for role, keys in realm.roles.items() for key in keys):
-        raise Unauthorized("the enroller's answer names issuers that the realm's operator does not")
-    # Step 2: is the enrolment by one of them, and the one that was asked for?
+        raise Unauthorized("the enroller's answer names issuers that the realm's operator has not authorized")
+    # Step 2: check that one of these issuers signed the enrolment, and that it is the requested enrolment.
     claims = decode(issued.jwt)
     enrolled = verified_enrolment(issued.enrolment, realm.issuers, realm.realm, now_s)
     same = (enrolled.key, enrolled.node, enrolled.role) == (wanted.key, wanted.node, wanted.role)
     if not same or claims["sub"] != pair.public or claims["iss"] not in realm.roles[wanted.role]:
-        raise Unauthorized("the enroller has issued another enrolment than the requested one")
-    # Step 3: is the answer for this very request, and not a copy of an earlier one?
+        raise Unauthorized("the enroller has issued an enrolment that differs from the requested one")
+    # Step 3: check that the grant answers this request, and is not a replay of an earlier grant.
     check_grant(message, wish, enrolled.issuer)
-    realm = replace(realm, issued_s=account["iat"], former=former_issuers(account))  # by the operator's word
+    # Use the values that the operator has signed.
+    realm = replace(realm, issued_s=account["iat"], former=former_issuers(account))
     return Credentials(
         pair=pair,
         jwt=issued.jwt,
@@ -237,12 +246,12 @@ def _granted(
 
 
 class Renewal:
-    """Renews credentials for as long as their node runs.
+    """A background task that renews a node's credentials before they expire.
 
     Args:
-        holder: the owner of the credentials.
-        config: when to renew.
-        clock: seconds since 1970.
+        holder: The owner of the credentials.
+        config: When to renew.
+        clock: Returns seconds since 1970.
     """
 
     def __init__(self, holder: CredentialsHolder, config: RenewalConfig, clock: Callable[[], float]) -> None:
@@ -255,24 +264,22 @@ class Renewal:
 
     @property
     def running(self) -> bool:
-        """Whether it has begun and not ended."""
+        """Whether the task has been started and not stopped."""
         return self._task is not None
 
     def begin(self, speaker: Speaker) -> None:
-        """Begins."""
         if self._task is None:
             name = f"{self._holder.credentials.enrolled.node}: renewal"
             self._task = asyncio.get_running_loop().create_task(self._run(speaker), name=name)
 
     async def end(self) -> None:
-        """Ends."""
         task, self._task = self._task, None
         while task is not None and not task.done():
-            task.cancel()  # more than once: on Python 3.11 `asyncio.wait_for`, in nats-py, can swallow a cancellation
+            task.cancel()  # Repeat, because `asyncio.wait_for` in nats-py can swallow a cancellation on Python 3.11.
             await asyncio.wait((task,), timeout=0.05)
 
     def due_s(self) -> float:
-        """The time of the next renewal, seconds since 1970."""
+        """Return the time of the next renewal, in seconds since 1970."""
         enrolled = self._holder.credentials.enrolled
         validity = enrolled.expires_s - enrolled.issued_s
         return enrolled.issued_s + validity * (self._config.at - self._rng.uniform(0.0, self._config.jitter))
@@ -290,7 +297,7 @@ class Renewal:
                 await asyncio.sleep(min(left_s, LOOK_S))
 
     async def _look(self) -> bool:
-        """Takes over credentials that another program has stored. Returns whether there were any."""
+        """Adopt credentials that another program has stored. Returns whether there were any."""
         found = self._holder.found()
         if found is None:
             return False
@@ -303,8 +310,11 @@ class Renewal:
         return True
 
     async def _renew(self, speaker: Speaker) -> None:
-        """Asks until there is an answer, with pauses that grow to a tenth of the validity, or to `COME_BACK_S` after
-        its end."""
+        """Retry until the renewal succeeds.
+
+        The pauses grow to a tenth of the validity period, and are at most `COME_BACK_S` after the enrolment has
+        expired.
+        """
         config = self._config
         enrolled = self._holder.credentials.enrolled
         longest = max(config.retry_s, (enrolled.expires_s - enrolled.issued_s) / 10)
@@ -315,7 +325,7 @@ class Renewal:
             try:
                 if await self._look():
                     return
-                # After its end an enrolment can't connect any more, so another way leads back.
+                # A node with an expired enrolment cannot connect, so it must use its re-entry credentials.
                 if left_s > 0:
                     fresh = await renewed(
                         speaker, held, self._clock(), valid_s=config.valid_s, timeout_s=config.timeout_s
@@ -329,8 +339,8 @@ class Renewal:
             except AgentBusError as error:
                 log.warning("identity not renewed", why=str(error), error=type(error).__name__)
             except Exception as error:
-                log.error("renewing raised", error=type(error).__name__, **traced(error))
+                log.error("unexpected error during renewal", error=type(error).__name__, **traced(error))
             rest_s = backoff_s(step, config.retry_s, longest, random=self._rng.random, jitter=(0.5, 1.0))
-            if left_s > 0:  # it may come back for some days only
+            if left_s > 0:  # Do not sleep far past the expiry, because re-entry is possible for only a few days.
                 rest_s = min(rest_s, left_s + config.retry_s)
             await asyncio.sleep(rest_s)

@@ -1,7 +1,7 @@
-"""Enrolments, signed and verified.
+"""Sign and verify enrolments, and the provenance statements that carry an enrolment.
 
-A signed enrolment is 64 bytes of signature, then the enrolment. A receiver accepts it if the issuer is the realm's for
-that role, and the time is within its validity.
+A signed enrolment is a 64-byte signature followed by the encoded enrolment. A receiver accepts it if its issuer is the
+realm's issuer for that role, and if the current time is within its validity period.
 """
 
 from __future__ import annotations
@@ -23,27 +23,30 @@ SKEW_S = 60
 Issuers = Mapping[bytes, str]
 """The realm's issuers: each public key, 32 bytes, with the role that it issues."""
 FormerIssuers = Mapping[bytes, tuple[str, int]]
-"""Issuers that were replaced: public key to the role, and the time (seconds since 1970) up to which durable frames were
-signed under what it has issued."""
+"""Replaced issuers. Maps each public key to its role, and to the time (seconds since 1970) until which durable
+frames were signed with its enrolments."""
 
 
 def signed_enrolment(enrolment: Enrolment, issuer: KeyPair) -> bytes:
-    """Signs an enrolment. Raises `Unauthorized` if the issuer is not the one that it names."""
+    """Sign an enrolment. Raises `Unauthorized` if the enrolment names a different issuer."""
     if issuer.key != enrolment.issuer:
-        raise Unauthorized(f"{issuer.public} can't sign what {public_nkey(enrolment.issuer)} issues")
+        raise Unauthorized(f"{issuer.public} can't sign an enrolment whose issuer is {public_nkey(enrolment.issuer)}")
     body = encode_enrolment(enrolment)
     return issuer.sign(DOMAIN + body) + body
 
 
 def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float) -> Enrolment:
-    """The enrolment, if it is valid now. Raises `Unauthorized`, which says why it is not, and `NotYetTrusted` for an
-    unknown issuer, as a new signing key may not be known here yet.
+    """Verify a signed enrolment, and return it if it is valid at `now_s`.
 
     Args:
-        signed: the result of `signed_enrolment`.
-        issuers: the realm's issuers.
-        realm: the receiver's realm.
-        now_s: seconds since 1970.
+        signed: The result of `signed_enrolment`.
+        issuers: The realm's issuers.
+        realm: The receiver's realm.
+        now_s: Seconds since 1970.
+
+    Raises:
+        NotYetTrusted: The issuer is unknown. It may be a new signing key that this node has not learned yet.
+        Unauthorized: The enrolment is not valid. The message gives the reason.
     """
     body = signed[SIGNATURE_BYTES:]
     enrolment = decode_enrolment(body)
@@ -58,18 +61,22 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
     if enrolment.realm != realm:
         raise Unauthorized(f"node {enrolment.node!r} is enrolled in realm {enrolment.realm!r}, not in {realm!r}")
     if not enrolment.issued_s - SKEW_S <= now_s < enrolment.expires_s:
-        raise Unauthorized(f"node {enrolment.node!r}: its enrolment has expired, or is not valid yet: let it renew it")
+        raise Unauthorized(
+            f"node {enrolment.node!r}: its enrolment has expired, or is not valid yet. The node must renew it."
+        )
     return enrolment
 
 
 class NodeAttester:
-    """A node's key and enrolment, as they are now.
+    """Signs provenance statements as a node, and verifies the statements of other nodes.
+
+    See `agentbus.content.provenance`.
 
     Args:
-        pair: the node's key.
-        enrolment: its signed enrolment, which goes into each statement: it shows whose the key is.
-        issuers, former: the realm's issuers, and those that were replaced.
-        realm: the realm's name.
+        pair: The node's key pair.
+        enrolment: The node's signed enrolment. Each statement includes it, to show who owns the key.
+        issuers, former: The realm's current issuers, and its replaced issuers.
+        realm: The realm's name.
     """
 
     def __init__(self, pair: KeyPair, enrolment: bytes, issuers: Issuers, former: FormerIssuers, realm: str) -> None:
@@ -82,9 +89,11 @@ class NodeAttester:
         self._realm = realm
 
     def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
-        """Whether the node that a statement names has signed it: a `Check` of
+        """Return whether the node named in a statement has signed it, or None if that cannot be decided here.
+
+        The node's enrolment must have been valid at the time given in the statement. This method is a `Check` of
         `agentbus.content.provenance._signed_statements`.
-        Its enrolment had to be valid at the time that the statement gives."""
+        """
         when_s = origin.made_us / 1e6
         former = {key: role for key, (role, until_s) in self._former.items() if when_s < until_s}
         try:

@@ -1,17 +1,17 @@
-"""The guard of a node's frames: it signs outgoing frames, and accepts incoming ones that are signed, in time, and new.
+"""Sign a node's outgoing frames, and reject incoming frames that are forged, expired or replayed.
 
-A frame costs one signature and one verification, however many messages it holds. An enrolment is verified when it is
-first seen, and known by its bytes from then on.
+A frame costs one signature and one verification, however many messages it holds. An enrolment is verified once, and
+then cached by its bytes.
 
-Why it is so:
+Design decisions:
 
-* The enrolment travels with every frame. A reference to an earlier one would mean nothing to a node that has just
-  subscribed.
-* The reply subject is signed, and must be in the signer's own inbox. Otherwise a request could be sent on with its
-  answer led to somebody else.
-* A signed frame that is refused gets no answer. An answer to a copy would end the call of the original's sender.
-* Frames are numbered here, by sender and subject (see `replay`). The frame's own sequence counts all subjects of a
-  node, of which a receiver hears only some.
+* Every frame carries the sender's enrolment, because a node that has just subscribed could not resolve a reference to
+  an earlier frame.
+* The reply subject is signed, and must be in the signer's own inbox. Otherwise an attacker could forward a request and
+  divert its reply.
+* A rejected frame gets no reply, because a reply to a copy would end the original sender's call.
+* The guard numbers frames by sender and subject (see `_replay_protection`). The frame's own sequence number counts all
+  subjects of a node, and a receiver subscribes to only some of them.
 
 docs/guides/signed-traffic.md has the rules for users.
 """
@@ -40,11 +40,12 @@ from ._replay_protection import CAPACITY, ReplayDetector
 from ._signed_frames import OVERHEAD, Header, packed, parsed, signable
 
 KNOWN = 4096
-"""Verified enrolments that are remembered."""
+"""The number of verified enrolments in the cache."""
 STREAMS = 65536
-"""Streams whose last number is remembered. A stream that was forgotten continues above all forgotten numbers."""
+"""The number of streams whose last frame number is remembered. An evicted stream continues above all evicted
+numbers."""
 SHORT = 128
-"""Characters above which a subject's hash is kept in place of the subject, to save memory."""
+"""A subject with more characters is stored as a hash, to save memory."""
 MICRO = 1_000_000
 
 
@@ -53,18 +54,18 @@ class GuardCounters:
     """Counts of the frames that a guard has signed, accepted and refused.
 
     Attributes:
-        sealed, opened: frames signed, and frames accepted.
-        forged: not signed by the key that they name, altered, moved to another subject, or no frames at all.
-        strangers: signed by a key without a valid enrolment, or not enrolled for the sender's name.
-        stale: issued too long ago, or in the future.
-        replayed: live frames that had come before, or were issued before this node started.
-        skipped, late: live frames that were missing when a later one of their stream arrived, and those of them that
-            arrived afterwards. The first less the second are lost, or on their way.
-        again: durable frames that were delivered again, and accepted.
-        copies: durable frames that were completed before, or that somebody stored again.
-        forgotten: durable frames of streams that are not remembered any more: copies, or frames that came after those
-            of some ten thousand other streams of their key.
-        ignored: frames of keys that the node's watcher ignores.
+        sealed, opened: Signed frames, and accepted frames.
+        forged: Frames that were malformed, altered, moved to another subject, or not signed by the key that they name.
+        strangers: Frames whose key has no valid enrolment, or is not enrolled for the sender's name.
+        stale: Frames that were issued too long ago, or in the future.
+        replayed: Live frames that had arrived before, or were issued before this node started.
+        skipped, late: Live frames that were missing when a later frame of their stream arrived, and those that arrived
+            afterwards. ``skipped - late`` frames are lost or still in transit.
+        again: Durable frames that were redelivered and accepted.
+        copies: Durable frames that had been completed before, or that somebody stored a second time.
+        forgotten: Durable frames of streams that are no longer remembered. They are copies, or were overtaken by about
+            ten thousand other streams of their key.
+        ignored: Frames of keys that the node's watcher ignores.
     """
 
     sealed: int = 0
@@ -82,24 +83,24 @@ class GuardCounters:
 
     @property
     def refused(self) -> int:
-        """All refused frames."""
+        """The total number of refused frames."""
         durable = self.copies + self.forgotten
         return self.forged + self.strangers + self.stale + self.replayed + durable + self.ignored
 
 
 class _VerifiedEnrolment:
-    """A verified enrolment, and what follows from it."""
+    """A cached enrolment, with the inbox and the sender names that it allows."""
 
     __slots__ = ("enrolment", "inbox", "names", "until_us")
 
     def __init__(self, enrolment: Enrolment, until_us: int | None = None) -> None:
         self.enrolment = enrolment
-        self.until_us = until_us  # its issuer was replaced then
+        self.until_us = until_us  # The time at which its issuer was replaced.
         self.inbox = f"{enrolment.realm}.in.{enrolment.node}."
         self.names: set[str] = set()
 
     def speaks_as(self, name: str) -> bool:
-        """Whether it may speak under that name."""
+        """Return whether the node may send under this name."""
         if name in self.names:
             return True
         try:
@@ -112,7 +113,7 @@ class _VerifiedEnrolment:
         return True
 
     def holds_at(self, when_us: int) -> bool:
-        """Whether it is valid then."""
+        """Return whether the enrolment is valid at this time."""
         enrolment = self.enrolment
         if self.until_us is not None and when_us >= self.until_us:
             return False
@@ -120,28 +121,30 @@ class _VerifiedEnrolment:
 
 
 class Guard:
-    """Signs and verifies the frames of one node; a `FrameGuard`: ``Node(..., name=..., guard=Guard(...))``.
+    """Signs and verifies the frames of one node. Use it as ``Node(..., name=..., guard=Guard(...))``.
+
+    It implements `FrameGuard`.
 
     Args:
-        pair: the node's key.
-        enrolment: the node's signed enrolment (`signed_enrolment`), which lists the names that it may use.
-        issuers: the realm's issuers: each public key, with the role that it issues.
-        realm: the realm's name.
-        former: issuers that were replaced. Durable frames that were signed before are accepted.
-        window_s: seconds for which a live frame is valid.
-        skew_s: seconds by which clocks may differ.
-        durable_s: seconds for which a durable frame is valid: longer than the realm's log keeps one.
-        capacity: live streams whose numbers are remembered, see `replay`.
-        replicas: copies, in a cluster, of the claims of durable events.
-        clock: returns seconds since 1970; by default the node's clock.
+        pair: The node's key pair.
+        enrolment: The node's signed enrolment (`signed_enrolment`), which lists the names that the node may use.
+        issuers: The public keys of the realm's issuers, each with the role that it issues.
+        realm: The realm's name.
+        former: Replaced issuers. Durable frames that were signed before the replacement are accepted.
+        window_s: Seconds for which a live frame is valid.
+        skew_s: Seconds by which clocks may differ.
+        durable_s: Seconds for which a durable frame is valid. It must exceed the retention time of the realm's log.
+        capacity: The number of live streams that replay protection remembers.
+        replicas: The number of replicas, in a cluster, of the claims on durable events.
+        clock: Returns seconds since 1970. The default is the node's clock.
 
     Attributes:
-        counters: what it has signed, accepted and refused.
-        watcher: the agent that watches senders; see `FrameGuard`.
+        counters: Counts of signed, accepted and refused frames.
+        watcher: The agent that watches senders. See `FrameGuard`.
 
     Raises:
-        Unauthorized: the enrolment is not valid, or is for another key.
-        ConfigurationError: a number of seconds is out of range.
+        Unauthorized: The enrolment is not valid, or is for another key.
+        ConfigurationError: A duration is out of range.
     """
 
     def __init__(
@@ -187,9 +190,11 @@ class Guard:
         issuers: Issuers | None = None,
         former: FormerIssuers | None = None,
     ) -> None:
-        """Uses another enrolment from now on, and another key, other issuers and former issuers if they are given.
-        Other nodes accept frames under the old enrolment while it is valid. Raises `Unauthorized` if it is not for this
-        node."""
+        """Switch to a new enrolment, and also to a new key, issuers and former issuers if they are given.
+
+        Other nodes accept frames with the old enrolment until it expires. Raises `Unauthorized` if the new enrolment is
+        not for this node.
+        """
         known_issuers = self._issuers if issuers is None else dict(issuers)
         pair, enrolment, own = self._believed(pair or self._pair, enrolment, known_issuers)
         if own.enrolment.node != self._own.enrolment.node:
@@ -200,28 +205,30 @@ class Guard:
             self._former = dict(former)
         for signed, known in list(self._known.items()):
             if known_issuers.get(known.enrolment.issuer) != known.enrolment.role:
-                del self._known[signed]  # its issuer is not trusted any more
+                del self._known[signed]  # Its issuer is no longer trusted.
 
     @property
     def enrolment(self) -> Enrolment:
-        """The node's present enrolment."""
+        """The node's current enrolment."""
         return self._own.enrolment
 
     @property
     def attester(self) -> NodeAttester:
-        """Signs statements about content as this node."""
+        """The object that signs provenance statements as this node."""
         return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
 
     @property
     def overhead(self) -> int:
-        """Bytes that signing adds at most."""
+        """The maximum number of bytes that signing adds to a frame."""
         return OVERHEAD + 2
 
-    # -- the node's life -------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     def begin(self, transport: Transport, *, realm: str, node: str, clock_us: Callable[[], int]) -> None:
-        """Called when a node starts. Frames that were issued before are refused. Raises `ConfigurationError` if the
-        identity is another node's."""
+        """Start the guard when its node starts. Frames that were issued earlier are refused.
+
+        Raises `ConfigurationError` if the identity belongs to another node.
+        """
         own = self._own.enrolment
         if (realm, node) != (self._realm, own.node):
             raise ConfigurationError(
@@ -238,17 +245,18 @@ class Guard:
         self._positions = ClaimStore(transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas)
 
     def end(self) -> None:
-        """Called when the node has ended. A second call does nothing."""
+        """Stop the guard when its node has stopped. A second call does nothing."""
         if self._positions is not None:
             self._positions.close()
 
     def vouch(self, name: str) -> None:
-        """Raises `Unauthorized` if the node may not speak under that name now."""
+        """Raise `Unauthorized` if the node may not send under this name now."""
         own = self._own
         if not own.speaks_as(name):
             names = ", ".join(own.enrolment.names) or "no agents"
             raise Unauthorized(
-                f"node {own.enrolment.node!r} may not speak as {name!r}: it is enrolled for {names}; enroll it for more"
+                f"node {own.enrolment.node!r} may not speak as {name!r}: it is enrolled for {names}. "
+                "Enroll it for this name too."
             )
         now_us = self._now_us()
         if not own.holds_at(now_us):
@@ -256,7 +264,7 @@ class Guard:
             if early_s > 0:
                 when = f"{early_s:.0f} s later than this machine's clock shows"
                 raise Unauthorized(f"node {node!r}: it was enrolled {when}: set the clock")
-            raise Unauthorized(f"node {node!r}: its own enrolment has expired: agentbus identity enroll it again")
+            raise Unauthorized(f"node {node!r}: its own enrolment has expired. Run agentbus identity enroll again.")
 
     def _restart(self, boot_us: int) -> None:
         self._begun += 1
@@ -266,13 +274,13 @@ class Guard:
         self._positions: ClaimStore | None = None
 
     def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, _VerifiedEnrolment]:
-        """Checks its own enrolment as other nodes would."""
+        """Verify this node's own enrolment as other nodes would."""
         enrolment = verified_enrolment(signed, issuers, self._realm, _valid_s(signed))
         if enrolment.key != pair.key:
             raise Unauthorized(f"node {enrolment.node!r}: its enrolment is for another key")
         return pair, signed, _VerifiedEnrolment(enrolment)
 
-    # -- out -------------------------------------------------------------------------------------------------------
+    # -- outgoing frames -----------------------------------------------------------------------------------------------
 
     def seal(self, body: bytes, *, subject: str, reply: str, source: str, epoch: int, durable: bool) -> bytes:
         """See `FrameGuard.seal`."""
@@ -286,7 +294,7 @@ class Guard:
         return b"".join((self._pair.sign(signable(subject, reply, head, body)), head, body))
 
     def _next(self, source: str, epoch: int, subject: str) -> tuple[int, bool]:
-        """The number of a stream's next frame, and whether the stream had been forgotten."""
+        """Return the next frame number of a stream, and whether the stream had been evicted."""
         numbers, stream = self._numbers, (source, epoch, subject)
         last = numbers.get(stream)
         if last is None:
@@ -298,29 +306,29 @@ class Guard:
         numbers.move_to_end(stream)
         return number, False
 
-    # -- in --------------------------------------------------------------------------------------------------------
+    # -- incoming frames -----------------------------------------------------------------------------------------------
 
     def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
         """See `FrameGuard.open`."""
         counters = self.counters
 
-        # Step 1: read the header. Nothing in it is proven before step 4, so its faults are not held against the sender
+        # Step 1: parse the header. It is not authenticated until step 4, so its faults do not count against the sender
         # that it names.
         try:
             header, start = parsed(sealed)
             if header.durable != durable:
-                raise Unauthorized("a live frame among durable events, or the other way round")
+                raise Unauthorized("a live frame arrived as a durable event, or a durable frame arrived as a live one")
         except Unauthorized:
             counters.forged += 1
             raise
 
-        # Step 2: the checks that cost little. An enrolment is verified once, and remembered.
+        # Step 2: make the cheap checks. An enrolment is verified once and then cached.
         self._in_time(header)
         known = self._speaker(header)
         enrolment = known.enrolment
 
-        # Step 3: leave out graylisted senders before the expensive check, so that a flood costs little. A few of their
-        # live frames go on, to see whether the flood has ended.
+        # Step 3: drop frames of graylisted senders before the expensive check, so that a flood costs little. A few live
+        # frames are sampled, to detect the end of the flood.
         watcher = self.watcher
         ignored = watcher is not None and watcher.ignores(enrolment.key)
         if ignored:
@@ -337,15 +345,15 @@ class Guard:
         if not verified(enrolment.key, signed, sealed[:SIGNATURE_BYTES]):
             raise self._forged(enrolment.key, subject, header.source, ignored=ignored)
 
-        # Step 5: the answer may go only to the signer's own inbox. From here on every fault is the signer's.
+        # Step 5: the reply must go to the signer's own inbox. From here on, every fault counts against the signer.
         if reply and not reply.startswith(known.inbox):
             counters.strangers += 1
             if watcher is not None:
                 watcher.saw(enrolment.key, INVALID)
-            raise Unauthorized(f"{header.source!r} wants an answer to go to {reply[:80]!r}, which is another's")
+            raise Unauthorized(f"{header.source!r} asks for a reply to {reply[:80]!r}, which is not in its own inbox")
 
-        # Step 6: has the frame come before? This is last, because it counts the frame's number as come. A refused frame
-        # could otherwise keep the genuine one with that number out. For durable frames `claim` decides.
+        # Step 6: check for a replay. This comes last because it marks the frame's number as received, and a refused
+        # frame must not block the genuine frame with that number. `claim` makes this check for durable frames.
         if durable:
             skipped, late = 0, False
         else:
@@ -369,7 +377,7 @@ class Guard:
         return sealed[start:], Opened(*who, skipped, late, *signer)
 
     def _forged(self, key: bytes, subject: str, source: str, *, ignored: bool) -> Unauthorized:
-        """Counts a frame without a valid signature of the key that it names."""
+        """Count a frame whose signature does not match the key that it names, and return the error."""
         self.counters.forged += 1
         if self.watcher is not None:
             self.watcher.saw(key, FORGED)
@@ -388,12 +396,12 @@ class Guard:
             self.counters.stale += 1
             apart = f"{late_us / MICRO:.3f} s too late" if late_us > 0 else f"{early_us / MICRO:.3f} s too early"
             refusal = Unauthorized if late_us > 0 else NotYetTrusted
-            raise refusal(f"a frame in the name of {header.source!r} came {apart}: is a clock wrong?")
+            raise refusal(f"a frame in the name of {header.source!r} came {apart}. Check the clocks of both nodes.")
 
     def _speaker(self, header: Header) -> _VerifiedEnrolment:
-        """The frame's enrolment. Raises `Unauthorized` if it is not valid, or does not allow the sender's name.
+        """Return the frame's enrolment. Raises `Unauthorized` if it is invalid, or does not allow the sender's name.
 
-        For a durable frame the time of its issue counts, because it may be read long after the enrolment has ended.
+        A durable frame is checked at its time of issue, because it may be read long after the enrolment has expired.
         """
         when_us = header.issued_us if header.durable else self._now_us()
         known = self._known.get(header.enrolment)
@@ -407,7 +415,7 @@ class Guard:
             if known.until_us is not None and not header.durable:
                 raise Unauthorized(f"node {node!r}: its enrolment is by an issuer that was replaced")
             if not known.holds_at(when_us):
-                raise Unauthorized(f"node {node!r}: its enrolment has expired: let it renew it")
+                raise Unauthorized(f"node {node!r}: its enrolment has expired. The node must renew it.")
             if not known.speaks_as(header.source):
                 raise Unauthorized(f"node {node!r} may not speak as {header.source!r}")
         except Unauthorized:
@@ -416,7 +424,7 @@ class Guard:
         return known
 
     def _verified(self, header: Header, when_us: int) -> _VerifiedEnrolment:
-        """The enrolment, believed. Raises `Unauthorized`."""
+        """Verify an enrolment that is not in the cache. Raises `Unauthorized`."""
         issuers: Issuers = self._issuers
         # A durable frame may have been signed when the realm had other issuers.
         if header.durable and self._former:
@@ -425,8 +433,8 @@ class Guard:
         try:
             enrolment = verified_enrolment(header.enrolment, issuers, self._realm, when_us / MICRO)
         except NotYetTrusted as error:
-            # The issuer is unknown here. This node learns of new issuers when its own enrolment is renewed, so an
-            # enrolment that is older than its own can't be by a new one: the issuer was cut off.
+            # The issuer is unknown. This node learns of new issuers when its own enrolment is renewed, so an enrolment
+            # older than its own cannot come from a new issuer. The issuer must have been revoked.
             if _valid_s(header.enrolment) >= self._own.enrolment.issued_s:
                 raise
             raise Unauthorized(f"{error}, nor by one that replaced it") from None
@@ -454,7 +462,7 @@ class Guard:
         then: Callable[[Job, AgentBusError | None], None],
         verdict: ClaimVerdict | AgentBusError,
     ) -> None:
-        """Passes on the verdict on a delivery. `done`: completes its claim."""
+        """Pass the verdict on a delivery to `then`. Calling `done` completes the delivery's claim."""
         if verdict is ClaimVerdict.FIRST or verdict is ClaimVerdict.AGAIN:
             self.counters.again += verdict is ClaimVerdict.AGAIN
             then(ClaimedJob(job, done), None)
@@ -476,5 +484,5 @@ def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:
 
 
 def _valid_s(signed: bytes) -> float:
-    """A time at which the enrolment is valid by its own words."""
+    """Return a time at which the unverified enrolment claims to be valid."""
     return float(decode_enrolment(signed[SIGNATURE_BYTES:]).issued_s)

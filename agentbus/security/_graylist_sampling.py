@@ -1,7 +1,8 @@
-"""Samples the frames of graylisted senders, to see whether they still send too much.
+"""Sample the frames of graylisted senders, to find out whether they are still flooding.
 
-Only one frame in a while is verified. Its signed number tells how many frames the sender has sent since the last
-sample. Forged frames do not count, and copies of genuine ones add nothing, so nobody can keep another graylisted.
+Only an occasional frame is verified. Its signed number shows how many frames the sender has sent since the last sample.
+Forged frames do not count, and copies of genuine frames add nothing, so an attacker cannot keep another sender
+graylisted.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ EVERY_US = 50_000
 """Microseconds between two samples of one sender."""
 FORGERIES = 8
 REMEMBERED = 4096
-"""Senders, and streams, that are remembered."""
+"""The maximum number of remembered senders, and of remembered streams."""
 
 Stream = tuple[bytes, int, str, str]
 """A sender's key, the epoch of its node, its name, and the subject."""
 
 
 class GraylistSampler:
-    """The graylisted senders of one node."""
+    """Chooses which frames of graylisted senders a node verifies."""
 
     __slots__ = ("_last", "_looked")
 
@@ -28,8 +29,11 @@ class GraylistSampler:
         self._last: OrderedDict[Stream, tuple[int, int]] = OrderedDict()
 
     def due(self, key: bytes, now_us: int) -> bool:
-        """Whether to sample this frame of a key. At random it is a later one than the first possible, as the frames of
-        a burst hold different numbers of messages."""
+        """Return whether to sample this frame of a key.
+
+        A varying number of eligible frames is skipped, because the frames of a burst hold different numbers of
+        messages.
+        """
         at_us, skip, looks = self._looked.get(key, (0, 0, 0))
         if abs(now_us - at_us) < EVERY_US:
             return False
@@ -42,14 +46,16 @@ class GraylistSampler:
         return True
 
     def forged(self, key: bytes) -> None:
-        """The sampled frame is forged. Another is sampled in its place, `FORGERIES` in a row at most; otherwise a
-        sender could hide behind forgeries of its own."""
+        """Record that the sampled frame was forged, and allow another sample, up to `FORGERIES` in a row.
+
+        Otherwise a sender could hide behind its own forgeries.
+        """
         _, _, looks = self._looked.get(key, (0, 0, 0))
         if looks % FORGERIES:
             self._looked[key] = (0, 0, looks)
 
     def since(self, stream: Stream, number: int, issued_us: int) -> tuple[int, float]:
-        """How many frames of a stream were sent since its last sample, and in how many seconds; zeros for the first."""
+        """Return the number of frames and of seconds since the stream's last sample. The first sample returns zeros."""
         before, before_us = self._last.get(stream, (number, issued_us))
         if number < before:
             return 0, 0.0

@@ -1,13 +1,14 @@
-"""A node's identity: connects with its credentials, and replaces them without losing the connection.
+"""Connect a node with its credentials, and replace the credentials without losing the connection.
 
-Use it as ``Node(identity=Identity.load("courier.id"), agents=[...])``. The credentials may change while the node runs:
-`Renewal` asks for new ones, or `agentbus identity enroll` writes the file anew. The next connection uses the newest.
+Use it as ``Node(identity=Identity.load("courier.id"), agents=[...])``. The credentials may change while the node runs,
+because `Renewal` requests new ones or `agentbus identity enroll` rewrites the file. Each new connection uses the newest
+credentials.
 
-The broker refuses a node whose enrolment has ended because no enroller was there in time. The node then uses its
-`Reentry`, for a connection that may ask for a new enrolment and do nothing else.
+If no enroller renews an enrolment in time, the broker refuses the node. The node then connects with its `Reentry`
+credentials, which only allow it to ask for a new enrolment.
 
-Invariants: the secret key never leaves the `KeyPair`; no connection is made without TLS; an expired identity raises a
-typed error that says what to do.
+The secret key never leaves the `KeyPair`, and every connection uses TLS. An expired identity raises a typed error that
+says what to do.
 """
 
 from __future__ import annotations
@@ -33,26 +34,26 @@ from .sealing._group_encryption import unsealed_key
 MAKERS = ("enroller", "operator")
 """The roles that may create streams."""
 ANSWERERS = ("agent", "operator")
-"""The roles that may hear what all agents are asked."""
+"""The roles that may subscribe to the requests for all agents."""
 FOLLOWERS = ("agent", "operator")
 """The roles that may follow the realm's voter sets. The others know only the one that came with their enrolment."""
 
 
 class Identity:
-    """The identity of one node.
+    """The identity of one node: its credentials, their renewal, and the guard that signs its frames.
 
     Args:
-        credentials: its credentials.
-        path: the file for renewed credentials; None: they are not stored.
-        renewal: when to renew them; None: never.
-        clock: seconds since 1970.
-        wire: creates the transport, with the arguments of `NatsTransport`; for example a subclass of it.
+        credentials: The initial credentials.
+        path: The file in which to store renewed credentials. With None, they are not stored.
+        renewal: When to renew the credentials. With None, they are never renewed.
+        clock: Returns seconds since 1970.
+        wire: Creates the transport from the arguments of `NatsTransport`. It can be a subclass, for example.
 
     Attributes:
-        credentials: the newest credentials.
-        guard: signs the node's frames, and accepts only signed ones.
-        electorate: the identities with a vote, by the realm's newest voter set; none before the first is known.
-        renewals: how often the credentials were renewed here.
+        credentials: The newest credentials.
+        guard: Signs the node's frames, and accepts only signed frames.
+        electorate: The identities that have a vote in the realm's newest voter set. It is empty until a set is known.
+        renewals: How often this object has renewed its credentials.
     """
 
     def __init__(
@@ -95,10 +96,10 @@ class Identity:
         clock: Callable[[], float] = time.time,
         wire: Callable[..., NatsTransport] = NatsTransport,
     ) -> Self:
-        """Loads a file that `agentbus identity enroll` has made. Each renewal writes it anew.
+        """Load a file that `agentbus identity enroll` has created. Each renewal rewrites the file.
 
         Raises:
-            ConfigurationError: the file is missing, other users can read it, or it holds no enrolled identity.
+            ConfigurationError: The file is missing, other users can read it, or it holds no enrolled identity.
         """
         held = Credentials.load(path)
         return cls(held, path=Path(path), renewal=renewal or RenewalConfig(), clock=clock, wire=wire)
@@ -110,24 +111,29 @@ class Identity:
 
     @property
     def realm(self) -> str:
-        """The realm it is enrolled in."""
+        """The name of the realm in which the node is enrolled."""
         return self.credentials.realm.realm
 
     @property
     def hears_all(self) -> bool:
-        """Whether its role may hear what all agents are asked."""
+        """Whether the node's role may subscribe to the requests for all agents."""
         return self.credentials.enrolled.role in ANSWERERS
 
     def issuers(self) -> Issuers:
-        """The realm's present issuers. Pass the method itself to code that needs them later:
-        ``Approvals(issuers=identity.issuers)``."""
+        """Return the realm's current issuers.
+
+        Pass the method itself to code that needs the issuers later, as in ``Approvals(issuers=identity.issuers)``.
+        """
         return self.credentials.realm.issuers
 
     def connection(self, url: str | None = None) -> NatsTransport:
-        """A transport that connects with this identity. Raises `ConfigurationError` if the URL is not for NATS.
+        """Create a transport that connects with this identity.
 
         Args:
-            url: in place of the realm's own.
+            url: A URL to use instead of the realm's own URLs.
+
+        Raises:
+            ConfigurationError: The URL is not a NATS URL.
         """
         role = self.credentials.enrolled.role
         self._transport = self._wire(
@@ -142,11 +148,11 @@ class Identity:
         return self._transport
 
     async def take(self, credentials: Credentials, *, timeout_s: float = 5.0) -> None:
-        """Replaces the credentials: stores them, and connects with them before the old connection is closed.
+        """Store new credentials, and connect with them before the old connection is closed.
 
         Raises:
-            ConfigurationError: they are another node's, or can't be kept.
-            NotConnected, Unauthorized: there is no connection with them; the present one stays.
+            ConfigurationError: The credentials belong to another node, or cannot be stored.
+            NotConnected, Unauthorized: Connecting with the new credentials failed. The current connection stays open.
         """
         if credentials.enrolled.node != self.node or credentials.realm.realm != self.realm:
             raise ConfigurationError(f"the credentials are not for node {self.node!r} of realm {self.realm!r}")
@@ -162,8 +168,10 @@ class Identity:
             self._seen = _stamp(self._path)
 
     def found(self) -> Credentials | None:
-        """The credentials in its file, if another program has replaced them, as `agentbus identity rotate` and
-        `agentbus realm rotate` do; else None."""
+        """Return the credentials in the file if another program has replaced them, and otherwise None.
+
+        `agentbus identity rotate` and `agentbus realm rotate` replace credentials, for example.
+        """
         held = self.credentials
         if self._path is None or (stamp := _stamp(self._path)) == self._seen:
             return None
@@ -179,15 +187,19 @@ class Identity:
         return kept if newer and (kept.enrolment, kept.realm) != (held.enrolment, held.realm) else None
 
     def _go_on(self, credentials: Credentials) -> None:
-        """Signs and connects with these credentials from now on. Raises `Unauthorized`; nothing has changed then."""
+        """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
         realm = credentials.realm
         self.guard.renew(credentials.enrolment, credentials.pair, realm.issuers, realm.former_issuers)
         self.credentials = credentials
         self._following.take(credentials.epoch_set)
 
     async def come_back(self) -> Credentials:
-        """Gets a new enrolment after the old one has ended; returns the credentials. Raises `Unauthorized`, `Refused`:
-        it is too late; `NotConnected`, `NoResponders`, `DeadlineExceeded`: no enroller answers."""
+        """Get a new enrolment after the old one has expired, and return the credentials.
+
+        Raises:
+            Unauthorized, Refused: It is too late for a renewal.
+            NotConnected, NoResponders, DeadlineExceeded: No enroller answers.
+        """
         held = self.credentials
         asking = held.asking
         if asking is None or asking.enrolled.expires_s <= self._clock():
@@ -196,29 +208,33 @@ class Identity:
             return await renewed(node, held, self._clock(), valid_s=self._valid_s)
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
-        """Decrypts a key of content that was encrypted for a group; None if this identity's key was not in it. Raises
-        `Unauthorized`: it was altered."""
+        """Decrypt a content key that was encrypted for a group.
+
+        Returns None if this key pair was not a member at that time. Raises `Unauthorized` if the data was altered.
+        """
         return unsealed_key(sealed, group=group, pair=self.credentials.pair)
 
-    def _expired(self, remedy: str = ": agentbus identity enroll it again") -> Unauthorized:
+    def _expired(self, remedy: str = ". Run agentbus identity enroll again.") -> Unauthorized:
         return Unauthorized(f"the identity of node {self.node!r} has expired{remedy}")
 
     def begin(self, speaker: Speaker) -> None:
-        """Starts to renew the credentials in time, and to follow the voter sets."""
+        """Start renewing the credentials and following the voter sets."""
         if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
             self._following.begin(self._transport)
         if self._renewal is not None:
             self._renewal.begin(speaker)
 
     async def end(self) -> None:
-        """Stops renewing and following."""
+        """Stop renewing the credentials and following the voter sets."""
         await self._following.end()
         if self._renewal is not None:
             await self._renewal.end()
 
     async def _endpoint(self, url: str | None) -> Endpoint:
-        """The server and credentials for the next connection. Raises `Unauthorized` if they have expired,
-        `ConfigurationError`."""
+        """Return the server and credentials for the next connection.
+
+        Raises `Unauthorized` if the credentials have expired, or `ConfigurationError`.
+        """
         if (kept := self.found()) is not None:
             self._go_on(kept)
         held = self.credentials
@@ -226,8 +242,8 @@ class Identity:
             asking = held.asking
             if self._renewal is None or asking is None or asking.enrolled.expires_s <= self._clock():
                 raise self._expired()
-            if self._renewal.running:  # which sees to it
-                raise self._expired(", and no enroller has renewed it yet: it goes on asking")
+            if self._renewal.running:  # The renewal task will get new credentials.
+                raise self._expired(", and no enroller has renewed it yet. The node keeps trying.")
             try:
                 held = await self.come_back()
             except AgentBusError as error:
@@ -243,7 +259,7 @@ class Identity:
 
 
 def _stamp(path: Path) -> tuple[int, int] | None:
-    """A value that changes whenever a file is replaced."""
+    """Return a value that changes whenever the file is replaced."""
     try:
         told = path.stat()
     except OSError:

@@ -1,7 +1,7 @@
-"""Key pairs in NATS's form (NKEY): Ed25519 in base32, with a letter for their purpose.
+"""Ed25519 key pairs in the NKEY format of NATS: base32, with a prefix letter for the key's purpose.
 
-A key pair shows only its public half when it is printed, logged or compared, and can't be pickled or copied by
-accident. Only `reveal_seed` returns the secret.
+A key pair shows only its public key when it is printed, logged or compared, and can't be pickled or copied by accident.
+Only `reveal_seed` returns the secret.
 
 Reference: nats-architecture-and-design, ADR-14 (JWT libraries and NKEYs); RFC 8032.
 """
@@ -48,23 +48,23 @@ class Kind(Enum):
 
     @property
     def prefix(self) -> int:
-        """The byte of the NKEY form."""
+        """The prefix byte in the NKEY format."""
         return {"O": nkeys.PREFIX_BYTE_OPERATOR, "A": nkeys.PREFIX_BYTE_ACCOUNT, "U": nkeys.PREFIX_BYTE_USER}.get(
             self.value, nkeys.PREFIX_BYTE_SERVER
         )
 
 
 class KeyPair:
-    """A secret key and its public half.
+    """A secret Ed25519 key and its public key.
 
     Args:
         seed: 32 random bytes.
-        kind: its purpose.
+        kind: The purpose of the key pair.
 
     Attributes:
-        kind: its purpose.
-        key: the public half, 32 bytes.
-        public: the same as an NKEY, 56 characters.
+        kind: The purpose of the key pair.
+        key: The public key, 32 bytes.
+        public: The public key as an NKEY of 56 characters.
     """
 
     __slots__ = ("_secret", "key", "kind", "public")
@@ -73,33 +73,31 @@ class KeyPair:
         signing = SigningKey(seed)
         self.kind = kind
         self.key = bytes(signing.verify_key)
-        self._secret = bytes(signing) + self.key  # as libsodium wants it
+        self._secret = bytes(signing) + self.key  # This is the layout that libsodium expects.
         self.public = public_nkey(self.key, kind)
 
     @classmethod
     def create(cls, kind: Kind = Kind.USER) -> Self:
-        """A new key pair, from the system's random numbers."""
+        """Generate a key pair from the operating system's random numbers."""
         return cls(os.urandom(SEED_BYTES), kind)
 
     @classmethod
     def from_seed(cls, text: str, kind: Kind = Kind.USER) -> Self:
-        """The key pair of an NKEY seed, ``SU...`` for a user's. Raises `ConfigurationError`, which does not show the
-        seed."""
+        """Parse an NKEY seed, such as ``SU...`` for a user. Raises `ConfigurationError`, which never shows the seed."""
         text = text.strip()
         wrong = f"not a {kind.name.lower()}'s NKEY seed, or mistyped: it begins with S{kind.value}"
         try:
             prefix, raw = nkeys.decode_seed(text.encode())
             found = cls(bytes(raw), kind)
-        except Exception:  # nkeys, base64 and PyNaCl each raise their own
+        except Exception:  # nkeys, base64 and PyNaCl each raise their own types.
             raise ConfigurationError(wrong) from None
-        if prefix != kind.prefix or found.reveal_seed() != text:  # nkeys does not look at the checksum
+        if prefix != kind.prefix or found.reveal_seed() != text:  # nkeys does not verify the checksum.
             raise ConfigurationError(wrong)
         return found
 
     @classmethod
     def load(cls, path: Path | str, kind: Kind = Kind.USER) -> Self:
-        """Loads a key pair from a file that no other user may read. Raises `ConfigurationError`, which names the file
-        and the remedy."""
+        """Load a key pair from a file that no other user may read. Raises `ConfigurationError`."""
         path = Path(path)
         try:
             text = read_private(path)
@@ -107,7 +105,7 @@ class KeyPair:
             raise ConfigurationError(f"no key in {path}: {error.strerror}; agentbus identity new makes one") from None
         except UnicodeDecodeError:
             raise ConfigurationError(f"no key in {path}: it is not text; agentbus identity new makes one") from None
-        if text.lstrip().startswith("{"):  # an enrolled identity holds its key, too
+        if text.lstrip().startswith("{"):  # The file of an enrolled identity also contains its key.
             try:
                 text = str(json.loads(text)["seed"])
             except (ValueError, KeyError, TypeError):
@@ -119,7 +117,7 @@ class KeyPair:
 
     @classmethod
     def from_environment(cls, name: str = "AGENTBUS_SEED", kind: Kind = Kind.USER) -> Self | None:
-        """The key pair of the seed in an environment variable; None if it is not set. Raises `ConfigurationError`."""
+        """Read the seed from an environment variable, or return None if it is not set. Raises `ConfigurationError`."""
         text = os.environ.get(name)
         if text is None:
             return None
@@ -129,32 +127,36 @@ class KeyPair:
             raise ConfigurationError(f"the environment variable {name}: {error}") from None
 
     def save(self, path: Path | str) -> None:
-        """Saves the key pair to a new file of mode 0600. Raises `ConfigurationError` if the file exists."""
+        """Save the key pair to a new file of mode 0600. Raises `ConfigurationError` if the file exists."""
         path = Path(path)
         try:
             handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         except FileExistsError:
-            raise ConfigurationError(f"{path} is there already: a key is not overwritten") from None
+            raise ConfigurationError(
+                f"{path} already exists, and a key is never overwritten. Choose another path."
+            ) from None
         except OSError as error:
             raise ConfigurationError(f"can't write the key to {path}: {error.strerror}") from None
         with os.fdopen(handle, "w") as file:
             file.write(self.reveal_seed() + "\n")
 
     def sign(self, message: bytes) -> bytes:
-        """Signs a message: returns the Ed25519 signature, 64 bytes."""
+        """Return the 64-byte Ed25519 signature of a message."""
         return crypto_sign(message, self._secret)[:SIGNATURE_BYTES]
 
     def shared_with(self, key: bytes) -> bytes:
-        """The X25519 secret that this key pair and another share, 32 bytes. Both keys are converted from Ed25519, as
-        libsodium does it. Raises `Unauthorized` if the other key is not valid."""
+        """Compute the 32-byte X25519 secret that this key pair shares with another public key.
+
+        Both keys are converted from Ed25519 by libsodium. Raises `Unauthorized` if the other key is not valid.
+        """
         try:
             theirs = _x25519(key)
             return crypto_scalarmult(crypto_sign_ed25519_sk_to_curve25519(self._secret), theirs)
         except (CryptoError, TypeError, ValueError):
-            raise Unauthorized(f"{key[:KEY_BYTES].hex()} is no Ed25519 public key that can be sealed to") from None
+            raise Unauthorized(f"{key[:KEY_BYTES].hex()} is not a valid Ed25519 public key for encryption") from None
 
     def reveal_seed(self) -> str:
-        """The secret key, as an NKEY seed."""
+        """Return the secret key as an NKEY seed."""
         return nkeys.encode_seed(self._secret[:SEED_BYTES], self.kind.prefix).decode()
 
     def __eq__(self, other: object) -> bool:
@@ -167,20 +169,22 @@ class KeyPair:
         return f"<{self.kind.name.lower()} {self.public}>"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a key pair is not pickled or copied: save() it, or hand it on")
+        raise TypeError("a key pair is not pickled or copied. Use save(), or pass the object itself.")
 
 
 def read_private(path: Path) -> str:
-    """The text of a file that no other user may read. The permissions of the opened file count, so a path that changes
-    meanwhile does no harm.
+    """Read a file that no other user may read.
+
+    The permissions are checked on the opened file, so replacing the path meanwhile does no harm.
 
     Raises:
-        ConfigurationError: others may read or change it. OSError, UnicodeDecodeError.
+        ConfigurationError: Other users may read or change the file.
+        OSError, UnicodeDecodeError: The file cannot be read as text.
     """
     with path.open(encoding="utf-8") as file:
         if os.fstat(file.fileno()).st_mode & 0o077:
             raise ConfigurationError(f"{path} can be read by others: chmod 600 {shell_word(path)}")
-        return file.read().removeprefix("\ufeff")  # editors put a byte order mark there
+        return file.read().removeprefix("\ufeff")  # Some editors add a byte order mark.
 
 
 def public_nkey(key: bytes, kind: Kind = Kind.USER) -> str:
@@ -197,12 +201,13 @@ def key_of(public: str, kind: Kind = Kind.USER) -> bytes:
         raw = b""
     if len(raw) != KEY_BYTES + 3 or raw[0] != kind.prefix or raw[-2:] != _checksum(raw[:-2]):
         raise ConfigurationError(
-            f"{public[:60]!r} is not the public NKEY of a {kind.name.lower()}: 56 letters, first {kind.value}"
+            f"{public[:60]!r} is not the public NKEY of a {kind.name.lower()}: "
+            f"it must have 56 letters and start with {kind.value}"
         )
     return raw[1:-2]
 
 
-@lru_cache(maxsize=2048)  # it takes twice the time of the agreement itself
+@lru_cache(maxsize=2048)  # The conversion takes twice as long as the key agreement.
 def _x25519(key: bytes) -> bytes:
     return crypto_sign_ed25519_pk_to_curve25519(key)
 
@@ -212,9 +217,9 @@ def _checksum(body: bytes) -> bytes:
 
 
 def verified(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether the signature is valid for that key and message."""
+    """Return whether a signature is valid for this key and message."""
     if len(key) != KEY_BYTES or len(signature) != SIGNATURE_BYTES:
-        return False  # libsodium reads as many bytes as there should be
+        return False  # libsodium would read past the end of a short value.
     try:
         crypto_sign_open(signature + message, key)
     except BadSignatureError:

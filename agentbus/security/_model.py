@@ -1,4 +1,4 @@
-"""Enrolments and tokens: frozen values."""
+"""The immutable values of enrolments and one-time tokens, and the error for a missing extra."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from ..errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Enrolment:
-    """An enroller's statement that a key belongs to a node, with its agents and role, until a time.
+    """A node's certificate: an enroller's statement that a key belongs to a node until a given time.
 
     Attributes:
-        key: the node's Ed25519 public key, 32 bytes.
-        realm, node: the names of its realm and of the node.
-        names: the agents that it may host: names, or beginnings of names that end in ``*``.
-        jobs: the sharding jobs that it may work on.
-        role: the node's role.
-        issued_s, expires_s: seconds since 1970.
-        issuer: the Ed25519 public key of the role's issuer, 32 bytes.
+        key: The node's Ed25519 public key, 32 bytes.
+        realm, node: The names of the realm and of the node.
+        names: The agents that the node may host, as names or as prefixes that end in ``*``.
+        jobs: The sharding jobs that the node may work on.
+        role: The node's role.
+        issued_s, expires_s: Seconds since 1970.
+        issuer: The Ed25519 public key of the role's issuer, 32 bytes.
     """
 
     key: bytes
@@ -32,7 +32,7 @@ class Enrolment:
     jobs: tuple[str, ...] = ()
 
     def hosts(self, name: str) -> bool:
-        """Whether it may speak under that name: its own, or one of its agents'."""
+        """Return whether the node may send under this name, which is its own name or the name of one of its agents."""
         return name == self.node or any(
             name == pattern or (pattern.endswith("*") and name.startswith(pattern[:-1])) for pattern in self.names
         )
@@ -40,11 +40,11 @@ class Enrolment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """The node that a one-time token admits. Attributes as those of `Wanted`.
+    """The enrolment that a one-time token grants. The other attributes are the same as in `Wanted`.
 
     Attributes:
-        until_s: seconds since 1970.
-        used_by: the key that it has admitted, and admits again in case the answer was lost; empty: none yet.
+        until_s: The expiry time, in seconds since 1970.
+        used_by: The key that has used the token, or empty. That key may use it again, in case the reply was lost.
     """
 
     node: str

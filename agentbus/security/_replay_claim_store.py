@@ -1,21 +1,21 @@
-"""Stores claims, so that all nodes of a durable consumer, and their later lifetimes, judge alike: step 7 of replay
-protection, which `replay` explains.
+"""Store claims, so that all nodes of a durable consumer reach the same verdicts, also after restarts.
 
-**Where.** Each node writes its pages under its own name, ``{realm}.seen.{node}.{consumer}.{page}``, and reads those of
-all nodes.
+This is step 7 of replay protection, which `_replay_protection` explains.
 
-**One winner.** A write is stored only if no node has written to the same page since this one read it (`among` of
-`Transport.store`). If two nodes claim one event from two places, one of the writes fails. That node reads what is new,
-and judges again.
+**Location.** Each node writes its pages under its own name, ``{realm}.seen.{node}.{consumer}.{page}``, and reads the
+pages of all nodes.
 
-**Order.** Deliveries of a consumer are judged in the order in which they came, and those that came meanwhile together,
-with one write for each page. They are handed on when the write is acknowledged, so whatever was handled has been
-claimed. Completions are written with the next claim, or after `REST_S`. If one is lost, a claim stays open, which lets
-a redelivery pass, and no copy.
+**Conflicts.** A write succeeds only if no node has written the same page since this node read it (`among` of
+`Transport.store`). If two nodes claim one event at two log positions, one write fails. That node reads the new data and
+decides again.
 
-**Liars.** A node's word counts for itself: that it has taken or completed an event. A lie withholds events from the
-consumer, and lets none pass again. Where the broker does not hold nodes to their names, anybody who may write to the
-stream can do that.
+**Order.** A consumer's deliveries are judged in arrival order and in batches, with one write for each page. They are
+passed on only after the write is acknowledged, so every handled event has been claimed. Completions are written with
+the next claim, or after `REST_S`. A lost completion leaves a claim open, which admits a redelivery but no copy.
+
+**Dishonest nodes.** Each node is trusted when it reports that it has claimed or completed an event. A false report can
+withhold events from the consumer, but cannot cause an event to be accepted twice. If the broker does not restrict nodes
+to their own names, anybody who may write to the stream can make such reports.
 """
 
 from __future__ import annotations
@@ -37,18 +37,23 @@ from ._replay_pages import NAME_BYTES, PAGES, Page, SharedPage
 MAX_BYTES = SEEN_BYTES
 """The largest size of the stream. When it is full nothing can be claimed."""
 BATCH = 1024
-"""Deliveries that are judged together."""
+"""The maximum number of deliveries in a batch."""
 CACHED = 1024
-"""Pages that are kept in memory, too."""
+"""The number of pages that are cached in memory."""
 ATTEMPTS = 64
-"""How often other nodes may write first, until a claim fails."""
+"""The number of write conflicts after which a claim fails."""
 REST_S = 1.0
-"""Without a delivery for so long, completions are written by themselves, seconds."""
+"""Seconds without a delivery after which completions are written on their own."""
 
 
 class PendingDelivery(NamedTuple):
-    """A delivery that waits for its verdict. `page`, `stream`: where its claims are, see `page_of`; `issued_us`: when
-    it was signed, microseconds since 1970; `then`: is called with the verdict, or with why there is none."""
+    """A delivery that waits for its verdict.
+
+    Attributes:
+        page, stream: The location of its claims. See `page_of`.
+        issued_us: The time of the signature, in microseconds since 1970.
+        then: Called with the verdict, or with the error that prevented a verdict.
+    """
 
     page: str
     stream: bytes
@@ -59,8 +64,11 @@ class PendingDelivery(NamedTuple):
 
 
 class _CachedPage:
-    """One page in memory: this node's bytes and the others' pages, as they were stored at `revision`; the claims that
-    follow from them; and completions that are not written yet."""
+    """The in-memory copy of one page.
+
+    It holds this node's bytes and the other nodes' pages as of `revision`, the claims derived from them, and the
+    completions that have not been written yet.
+    """
 
     __slots__ = ("claims", "completed", "others", "own", "revision")
 
@@ -73,7 +81,7 @@ class _CachedPage:
 
 
 class _ConsumerBacklog:
-    """The work that waits at one consumer: deliveries without a verdict, and pages with unwritten completions."""
+    """The pending work of one consumer: deliveries without a verdict, and pages with unwritten completions."""
 
     __slots__ = ("deliveries", "pages", "task", "wake")
 
@@ -84,7 +92,7 @@ class _ConsumerBacklog:
         self.wake = asyncio.Event()
 
     def kept(self, page: str) -> _CachedPage:
-        """A page in memory. When there are too many, old ones without unwritten completions are dropped."""
+        """Return a cached page. If the cache is full, evict old pages that have no unwritten completions."""
         kept = self.pages.get(page)
         if kept is None:
             kept = self.pages[page] = _CachedPage()
@@ -96,21 +104,21 @@ class _ConsumerBacklog:
         return kept
 
     def unwritten(self) -> list[str]:
-        """The pages with completions that are not written yet."""
+        """Return the pages that have unwritten completions."""
         return [page for page, kept in self.pages.items() if kept.completed]
 
 
 class ClaimStore:
-    """The claims of one realm, as one node sees them.
+    """Reads and writes one node's claims in the realm's stream of claims.
 
     Args:
-        transport: the wire.
-        realm: the realm's name.
-        node: the node's name, under which it writes.
-        age_s: seconds after which a page that was not written again is dropped.
-        writer: a name that no other lifetime of any node uses, for the ids of its writes.
-        replicas: copies in a cluster.
-        timeout_s: seconds that a read or a write may take.
+        transport: The node's transport.
+        realm: The realm's name.
+        node: The node's name, under which it writes.
+        age_s: Seconds after which a page expires unless it is written again.
+        writer: A name that is unique to this run of this node. It is used in the message ids of the writes.
+        replicas: The number of replicas in a cluster.
+        timeout_s: The timeout of a read or a write, in seconds.
     """
 
     def __init__(
@@ -137,7 +145,7 @@ class ClaimStore:
         self._closed = False
 
     def judge(self, consumer: str, delivery: PendingDelivery) -> None:
-        """Judges a delivery; `PendingDelivery.then` is told, in the order of the deliveries, from the event loop."""
+        """Queue a delivery. Its callback `then` is called from the event loop, in delivery order."""
         line = self._lines.get(consumer)
         if line is None:
             line = self._lines[consumer] = _ConsumerBacklog()
@@ -145,14 +153,14 @@ class ClaimStore:
         self._go_on(consumer, line)
 
     def complete(self, consumer: str, page: str, stream: bytes, number: int, place: int) -> None:
-        """A claimed event was handled."""
+        """Record that a claimed event has been handled."""
         line = self._lines[consumer]
         line.kept(page).completed.append((stream, number, place))
         if line.task is None:
             self._go_on(consumer, line)
 
     def close(self) -> None:
-        """Ends. Deliveries that wait get no verdict: they will be delivered again."""
+        """Stop all tasks. Pending deliveries get no verdict, and the broker will redeliver them."""
         self._closed = True
         for line in self._lines.values():
             if line.task is not None:
@@ -180,7 +188,7 @@ class ClaimStore:
             line.task = None
 
     async def _judge(self, consumer: str, line: _ConsumerBacklog) -> None:
-        """Judges the deliveries that wait, and calls each one's `then`."""
+        """Judge a batch of pending deliveries, and call their callbacks."""
         batch = line.deliveries[:BATCH]
         del line.deliveries[:BATCH]
         pages: dict[str, list[PendingDelivery]] = {}
@@ -197,20 +205,20 @@ class ClaimStore:
     async def _commit(
         self, consumer: str, page: str, kept: _CachedPage, deliveries: list[PendingDelivery]
     ) -> list[ClaimVerdict] | AgentBusError:
-        """Claims what can be claimed. Returns the verdict on each delivery, or why there is none."""
+        """Claim the deliveries. Returns a verdict for each, or the error that prevented the verdicts."""
         try:
             await self._ensure()
             for _ in range(ATTEMPTS):
                 try:
                     return await self._attempt(f"{consumer}.{page}", kept, deliveries)
                 except Conflict:
-                    continue  # another has written: look again
-            return StorageFailed(f"{consumer}: others always wrote first")
+                    continue  # Another node wrote first, so read again.
+            return StorageFailed(f"{consumer}: the claim conflicted with other nodes in every attempt")
         except AgentBusError as failure:
             return failure
 
     async def _attempt(self, name: str, kept: _CachedPage, deliveries: list[PendingDelivery]) -> list[ClaimVerdict]:
-        claims, kept.claims = kept.claims, None  # until a write is acknowledged, nobody knows what is kept
+        claims, kept.claims = kept.claims, None  # The stored state is unknown until the write is acknowledged.
         if claims is None:
             await self._read(name, kept)
             claims = SharedPage(Page.from_bytes(kept.own), kept.others.values())
@@ -235,15 +243,18 @@ class ClaimStore:
         return found
 
     async def _read(self, name: str, kept: _CachedPage) -> None:
-        """Reads what all nodes have written of a page. If something is in memory, only the next write is read. If there
-        are more, the claim conflicts again, and the one after that is read."""
+        """Read all nodes' versions of a page.
+
+        If the page is cached, only the next write is read. If there are more writes, the claim conflicts again, and the
+        following write is read.
+        """
         pattern = f"{self._prefix}.*.{name}"
         if kept.revision:
             message = await self._transport.after(self._spec.name, pattern, kept.revision, timeout_s=self._timeout_s)
             if message is not None:
                 self._take(message, kept)
                 return
-        kept.own, kept.others, kept.revision = b"", {}, 0  # what was known last may have been dropped
+        kept.own, kept.others, kept.revision = b"", {}, 0  # The last known revision may have expired.
         newest = await self._transport.last(self._spec.name, pattern, timeout_s=self._timeout_s)
         while newest is not None and kept.revision < newest.sequence:
             message = await self._transport.after(self._spec.name, pattern, kept.revision, timeout_s=self._timeout_s)
@@ -272,15 +283,15 @@ class ClaimStore:
                 self._made = True
 
 
-@lru_cache(maxsize=256)  # each event of a stream asks for it
+@lru_cache(maxsize=256)  # This is called for every event of a stream.
 def page_of(key: bytes, epoch: int, source: str, subject: str) -> tuple[str, bytes]:
-    """A stream's page, as a token of a subject, and the stream's name on the page. Two keys never share a page."""
+    """Return a stream's page, as a subject token, and the stream's name on that page. Two keys never share a page."""
     stream = sha256(b"\0".join((key, b"%d" % epoch, source.encode(), subject.encode()))).digest()
     return f"{sha256(key).hexdigest()[:32]}{stream[-1] % PAGES:02x}", stream[:NAME_BYTES]
 
 
 class ClaimedJob(JobView):
-    """A delivery that calls `done` when it is settled for good."""
+    """A delivery that calls `done` when it is acknowledged or discarded."""
 
     __slots__ = ("_done",)
 

@@ -1,22 +1,22 @@
-"""The claims of one durable stream at one consumer: step 5 of replay protection, which `replay` explains. Pure.
+"""Distinguish the redelivery of a durable event from a replayed copy. This module does no I/O.
 
-A delivery has a number, which its sender signed, and a place in the log. `Claims.look` compares both with what is
-known::
+This is step 5 of replay protection, which `_replay_protection` explains. A delivery has a number, which its sender
+signed, and a *place*, which is its position in the log. `Claims.look` compares both with the known claims::
 
     number           place      verdict
     new                         FIRST: claim this place, then handle the event
-    claimed          the same   AGAIN: a redelivery, as after a crash: handle it
-    claimed          another    COPY: somebody stored the event again: refuse it
+    claimed          the same   AGAIN: a redelivery, as after a crash; handle it
+    claimed          different  COPY: somebody stored the event again; refuse it
     completed                   DONE: refuse it
     out of window               OLD: refuse it
 
-What is kept: the window of `replay`, and the places of the numbers that are claimed and not completed. A number that
-has come and has no place is completed.
+The state consists of a `ReplayWindow` and the places of the numbers that are claimed but not completed. A number that
+has arrived and has no place is completed.
 
-`SharedClaims` joins the claims of all nodes of a consumer. Two rules hold: a number counts as taken if any node says so; and
-a node handles an event only when its own record claims the event from that place, and was stored after all that it had
-read of the others. So a node that lies, or takes back what it said, can withhold an event, as it can by consuming it.
-It can't let one be handled from two places.
+`SharedClaims` combines the claims of all nodes of a consumer, by two rules. A number is taken if any node reports it as
+taken. A node handles an event only if its own record claims the event at that place, and was stored after all records
+that it had read from other nodes. A node that lies or retracts a claim can therefore withhold an event, as it could by
+consuming the event. It cannot cause an event to be handled from two places.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ..errors import StorageFailed
 from ._replay_protection import WINDOW, ReplayWindow
 
 MAX_OPEN = 16384
-"""Claims of one stream that may be open, that is, not completed."""
+"""The maximum number of claimed but uncompleted events in one stream."""
 _HEAD = Struct(">BQHI")
 _PAIR = Struct(">QQ")
 _VERSION = 1
@@ -43,17 +43,17 @@ class ClaimVerdict(Enum):
     FIRST = "it has come for the first time"
     AGAIN = "it is delivered again"
     DONE = "it was completed before"
-    COPY = "it stands in the log at another place, too: somebody stored it again"
+    COPY = "it is a copy of an event at another position in the log"
     OLD = "it was overtaken by more frames than are remembered, or has come before"
-    FULL = "too many before it are not completed"
-    FORGOTTEN = "it was issued before what is remembered of its sender's streams"
+    FULL = "too many earlier events are not completed"
+    FORGOTTEN = "it was issued before the oldest remembered stream of its sender"
 
 
 class Claims:
     """One node's claims of one stream, at one consumer.
 
     Attributes:
-        open: the numbers that are claimed and not completed, each with its place.
+        open: The numbers that are claimed and not completed, each with its place.
     """
 
     __slots__ = ("_window", "open")
@@ -63,7 +63,7 @@ class Claims:
         self.open: dict[int, int] = {}
 
     def look(self, number: int, place: int) -> ClaimVerdict:
-        """The verdict on a delivery of that number from that place in the log; changes nothing."""
+        """Return the verdict on a delivery of this number from this place in the log, without changing anything."""
         claimed = self.open.get(number)
         if claimed is not None:
             return ClaimVerdict.AGAIN if claimed == place else ClaimVerdict.COPY
@@ -77,7 +77,7 @@ class Claims:
         return ClaimVerdict.FULL if len(self.open) >= MAX_OPEN else ClaimVerdict.FIRST
 
     def claim(self, number: int, place: int) -> ClaimVerdict:
-        """The verdict on a delivery. The first one of its number claims the place."""
+        """Return the verdict on a delivery. The first delivery of a number claims its place."""
         found = self.look(number, place)
         if found is ClaimVerdict.FIRST:
             self.take(number, place)
@@ -85,16 +85,16 @@ class Claims:
 
     @property
     def highest(self) -> int:
-        """The highest number that it has taken; 0 for none."""
+        """The highest number that has been taken, or 0."""
         return self._window.highest if self._window is not None else 0
 
     def take(self, number: int, place: int) -> None:
-        """Claims that place for the number."""
+        """Claim a place for a number."""
         self._came(number)
         self.open[number] = place
 
     def complete(self, number: int, place: int) -> None:
-        """The event was handled: its claim is closed, and the number counts as completed."""
+        """Close the claim of a handled event, so that its number counts as completed."""
         if self.open.get(number) == place:
             del self.open[number]
             self._came(number)
@@ -106,7 +106,7 @@ class Claims:
             self._window.take(number)
 
     def to_bytes(self) -> bytes:
-        """As it is kept; empty before the first claim."""
+        """Serialize for storage. The result is empty before the first claim."""
         window = self._window or _NOTHING
         if window is _NOTHING and not self.open:
             return b""
@@ -116,8 +116,8 @@ class Claims:
 
     @classmethod
     def from_bytes(cls, kept: bytes) -> Claims:
-        """The claims from a result of `to_bytes`. Raises `StorageFailed` for other bytes, which must not count as no
-        claims."""
+        """Parse the result of `to_bytes`. Invalid data raises `StorageFailed`, because it must not count as "no
+        claims"."""
         claims = cls()
         if not kept:
             return claims
@@ -133,23 +133,25 @@ class Claims:
         if not highest:
             whole = whole and count and not window.missing
         if version != _VERSION or not whole:
-            raise StorageFailed("the stored claims of a durable stream can't be read: not whole, or of another version")
+            raise StorageFailed(
+                "the stored claims of a durable stream can't be read: they are incomplete, or have another version"
+            )
         claims._window = window if highest else None
         return claims
 
 
 class SharedClaims:
-    """All nodes' claims of one stream, at one consumer.
+    """The claims of all nodes on one stream, at one consumer.
 
-    This node takes over the open claims of the others. So it does not take for old what another has not completed.
+    This node adopts the open claims of the other nodes, so that it does not treat their uncompleted events as old.
 
     Args:
-        own: this node's claims, as they are stored.
-        others: those of the others.
+        own: This node's stored claims.
+        others: The stored claims of the other nodes.
 
     Attributes:
-        own: this node's claims now.
-        changed: whether they hold more than what is stored. Then they must be stored before an event is handled.
+        own: This node's current claims.
+        changed: Whether `own` has unsaved claims, which must be stored before an event is handled.
     """
 
     __slots__ = ("_others", "changed", "own")
@@ -170,7 +172,7 @@ class SharedClaims:
                     self.changed = True
 
     def look(self, number: int, place: int) -> ClaimVerdict:
-        """The verdict on a delivery, by what any node says; changes nothing."""
+        """Return the verdict on a delivery from the claims of all nodes, without changing anything."""
         found = self.own.look(number, place)
         if self._others:
             said = {found, *(other.look(number, place) for other in self._others)}
@@ -178,18 +180,18 @@ class SharedClaims:
         return found
 
     def claim(self, number: int, place: int) -> ClaimVerdict:
-        """The verdict on a delivery. The first one of its number at any node claims the place."""
+        """Return the verdict on a delivery. The first delivery of a number to any node claims its place."""
         found = self.look(number, place)
         if found is ClaimVerdict.FIRST:
             self.take(number, place)
         return found
 
     def take(self, number: int, place: int) -> None:
-        """Claims that place for a number that `look` has found to be new."""
+        """Claim a place for a number that `look` has found to be new."""
         self.own.take(number, place)
         self.changed = True
 
 
 _OVER = (ClaimVerdict.DONE, ClaimVerdict.OLD)
 _TAKEN = (*_OVER, ClaimVerdict.COPY, ClaimVerdict.AGAIN)
-"""If nodes differ, the first of these that any of them says is the verdict."""
+"""The precedence of verdicts when the nodes disagree."""

@@ -1,17 +1,17 @@
-"""The claims of all durable streams of one key, in bounded space: step 6 of replay protection, which `replay` explains.
-Pure.
+"""Keep the claims of all durable streams of one key in bounded space. This module does no I/O.
 
-A node that names ever new lifetimes or subjects opens ever new streams, and each needs a record. So the streams of a
-key are spread over `PAGES` pages, by the hash of their names. A page that is larger than `PAGE_BYTES` forgets the least
-recently used stream without open claims. So a key costs a consumer at most half a mebibyte, whatever it signs, and
-other keys' pages are not touched.
+This is step 6 of replay protection, which `_replay_protection` explains.
 
-A page keeps a *floor*: the newest time of issue that a forgotten stream had claimed. An event of an unknown stream is
-refused if it was issued up to the floor. A stream that is opened keeps the floor of that moment. So a copy of a
-forgotten event is refused, as its signature covers its time of issue.
+Every new epoch or subject opens a new stream, which needs a record, so a sender can open any number of streams. The
+streams of a key are therefore hashed to `PAGES` pages. A page larger than `PAGE_BYTES` forgets its least recently used
+stream without open claims. A key thus costs a consumer at most 512 KiB, and cannot affect the pages of other keys.
 
-Each node has its own floor, and takes over none from others: a liar's floor disappears with its page. What one node has
-forgotten makes no other refuse what any node still has open.
+A page has a *floor*, which is the newest time of issue that a forgotten stream had claimed. An event of an unknown
+stream is refused if it was issued at or before the floor. A new stream remembers the floor at the time of its opening.
+A copy of a forgotten event is therefore refused, because its signature covers its time of issue.
+
+Each node has its own floor and never adopts another node's floor, so a false floor disappears with its page. When one
+node forgets a stream, no node refuses an event for which any node still has an open claim.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from ..errors import StorageFailed
 from ._replay_claims import Claims, ClaimVerdict, SharedClaims
 
 PAGES = 128
-"""Pages of a key at one consumer. A power of two, at most 256."""
+"""The number of pages for each key and consumer. It must be a power of two, at most 256."""
 PAGE_BYTES = 4096
-"""A larger page forgets streams. It has room for some 80 without open claims."""
+"""A larger page forgets streams. This size holds about 80 streams without open claims."""
 MAX_STREAMS = 512
-"""Streams of a page. Above it, streams with open claims are forgotten, too."""
+"""The maximum number of streams on a page. Above it, even streams with open claims are forgotten."""
 NAME_BYTES = 16
-"""Of a stream's name within its page."""
+"""The length of a stream's name within its page."""
 _HEAD = Struct(">BQH")
 _STREAM = Struct(">16sQQI")
 _VERSION = 1
@@ -53,10 +53,10 @@ class _StreamClaims:
 
 
 class Page:
-    """One node's claims of some streams of a key, at one consumer; the least recently used first.
+    """One node's claims on some streams of a key, at one consumer, with the least recently used stream first.
 
     Attributes:
-        floor_us: of unknown streams nothing is claimed that was issued up to then, microseconds since 1970.
+        floor_us: Events of unknown streams are refused if they were issued up to this time (microseconds since 1970).
     """
 
     __slots__ = ("_streams", "floor_us")
@@ -69,24 +69,24 @@ class Page:
         return len(self._streams)
 
     def claims(self, stream: bytes) -> Claims | None:
-        """The claims of a stream; None if it is not known."""
+        """Return the claims of a stream, or None if the stream is unknown."""
         found = self._streams.get(stream)
         return found.claims if found is not None else None
 
     def forgets(self, stream: bytes, issued_us: int) -> bool:
-        """Whether this page may have forgotten an event of that stream that was issued then."""
+        """Return whether this page may have forgotten an event of this stream with this time of issue."""
         found = self._streams.get(stream)
         return issued_us <= (self.floor_us if found is None else found.floor_us)
 
     def opened(self, stream: bytes) -> Claims:
-        """The claims of a stream. It is opened if it is not known."""
+        """Return the claims of a stream, and open the stream if it is unknown."""
         found = self._streams.get(stream)
         if found is None:
             found = self._streams[stream] = _StreamClaims(Claims(), self.floor_us)
         return found.claims
 
     def used(self, stream: bytes, issued_us: int) -> bool:
-        """Notes that an event of a stream, issued then, is handled. Returns whether it is the newest of the stream."""
+        """Record that an event is being handled. Returns whether it is the newest event of its stream."""
         found = self._streams[stream]
         self._streams.move_to_end(stream)
         newer = issued_us > found.newest_us
@@ -100,7 +100,7 @@ class Page:
             found.claims.complete(number, place)
 
     def to_bytes(self) -> bytes:
-        """The page as it is stored. Forgets what has no room first."""
+        """Forget the streams that do not fit, and serialize the page for storage."""
         streams = self._streams
         parts: OrderedDict[bytes, bytes] = OrderedDict()
         for name, stream in list(streams.items()):
@@ -121,8 +121,7 @@ class Page:
 
     @classmethod
     def from_bytes(cls, kept: bytes) -> Page:
-        """The page from a result of `to_bytes`; no bytes give an empty page. Raises `StorageFailed` for other bytes,
-        which must not count as an empty page."""
+        """Parse the result of `to_bytes`. Empty data gives an empty page, but invalid data raises `StorageFailed`."""
         page = cls()
         if not kept:
             return page
@@ -137,19 +136,21 @@ class Page:
         except error as wrong:
             raise StorageFailed(f"the stored claims of a durable stream can't be read: {wrong}") from None
         if version != _VERSION or at != len(kept) or len(page) != count or len(page) > MAX_STREAMS:
-            raise StorageFailed("the stored claims of durable streams can't be read: not whole, or of another version")
+            raise StorageFailed(
+                "the stored claims of durable streams can't be read: they are incomplete, or have another version"
+            )
         return page
 
 
 class SharedPage:
-    """All nodes' claims of some streams of a key, at one consumer. See `SharedClaims`.
+    """The versions of one page from all nodes of a consumer. See `SharedClaims`.
 
     Args:
-        own: this node's page, as it is stored.
-        others: those of the others.
+        own: This node's stored page.
+        others: The stored pages of the other nodes.
 
     Attributes:
-        own: this node's page now.
+        own: This node's current page.
     """
 
     __slots__ = ("_others", "_streams", "_used", "own")
@@ -162,16 +163,16 @@ class SharedPage:
 
     @property
     def changed(self) -> bool:
-        """Whether the page holds more than what is stored. Then it must be stored before an event is handled."""
+        """Whether the page has unsaved claims, which must be stored before an event is handled."""
         return self._used or any(shared.changed for shared in self._streams.values())
 
     def claim(self, stream: bytes, number: int, place: int, issued_us: int) -> ClaimVerdict:
-        """The verdict on a delivery. The first one of its number at any node claims the place."""
+        """Return the verdict on a delivery. The first delivery of a number to any node claims its place."""
         forgotten = self.own.forgets(stream, issued_us)
         for other in self._others:
             forgotten = forgotten or other.forgets(stream, issued_us)
         if forgotten and all(page.claims(stream) is None for page in (self.own, *self._others)):
-            return ClaimVerdict.FORGOTTEN  # what is refused takes no room
+            return ClaimVerdict.FORGOTTEN  # A refused event must not use space on the page.
         shared = self._shared(stream)
         found = shared.look(number, place)
         if found is ClaimVerdict.FIRST:
@@ -183,7 +184,7 @@ class SharedPage:
         return found
 
     def written(self) -> None:
-        """The page has been stored, and has forgotten what had no room."""
+        """Record that the page has been stored, and drop the streams that it has forgotten."""
         self._used = False
         self._streams = {name: shared for name, shared in self._streams.items() if self.own.claims(name) is shared.own}
         for shared in self._streams.values():

@@ -1,54 +1,52 @@
-"""Replay protection: whether a signed frame has come before. Pure.
+"""Replay protection: detect whether a signed frame has arrived before. This module does no I/O.
 
-This text explains all of replay protection. This module does steps 1 to 4, for live frames; `durable_claims`, `pages`
-and `positions` do steps 5 to 7, for durable events.
+This text explains the whole scheme. This module implements steps 1 to 4, for live frames. Steps 5 to 7 are for durable
+events.
 
-1. **Numbers.** A signature proves who wrote a frame, not that the frame is new: anybody who hears it can send the same
-   bytes again. So a sender numbers its frames 1, 2, 3, ..., and signs the numbers. It counts each *stream* by itself:
-   what one key signs in one lifetime of its node (its epoch), under one sender's name, to one subject. A receiver
-   hears only some subjects, so in a common count it would see gaps that mean nothing.
+1. **Numbers.** A signature proves who wrote a frame, but not that the frame is new, because any receiver can send the
+   same bytes again. A sender therefore numbers its frames 1, 2, 3, ... and signs the numbers. Each *stream* is counted
+   separately. A stream consists of the frames that one key signs during one run (epoch) of its node, under one sender
+   name, for one subject. A common counter would show meaningless gaps to a receiver that subscribes to only some
+   subjects.
 
-2. **The window.** Frames may overtake one another. So a receiver remembers the highest number of a stream, and which
-   of the `WINDOW` numbers up to there are still missing::
+2. **The window.** Frames may arrive out of order. A receiver therefore remembers the highest number of a stream, and
+   which of the last `WINDOW` numbers are still missing::
 
-       1, 2 and 5 have come     highest 5, missing 3 and 4
-       4 comes                  it is missing: accepted; missing is 3
-       4 comes again            it is not missing: refused
-       5000 comes               accepted; 904 and below are out of the window
-       3 comes                  out of the window: refused
+       1, 2 and 5 arrive        the highest is 5; 3 and 4 are missing
+       4 arrives                it was missing, so it is accepted
+       4 arrives again          it is not missing, so it is refused
+       5000 arrives             accepted; 904 and below leave the window
+       3 arrives                it is out of the window, so it is refused
 
-   A node hears a frame once for each of its subscriptions that match, so each subscription (its *ear*) has windows of
-   its own.
+   A node receives a frame once for each matching subscription, so each subscription (`ear`) has its own windows.
 
-3. **The receiver's start.** A node that starts has no windows, and its former lifetime may have taken any frame. So it
-   refuses whatever was issued before its own start.
+3. **Restarts.** A starting node has no windows, and may have accepted any frame during its previous run. It therefore
+   refuses all frames that were issued before its start.
 
-4. **Forgetting.** Anybody who may sign can open as many streams as it likes, so memory must be bounded: at most
-   `capacity` streams are kept, and the least recently used one of the same key is forgotten. Its key keeps a *floor*:
-   the newest time of issue that a forgotten stream had accepted. From then on a frame of an unknown stream is accepted
-   only if it was issued above the floor.
+4. **Bounded memory.** Any signer can open any number of streams. At most `capacity` streams are kept, and the least
+   recently used stream of the same key is forgotten. The key keeps a *floor*, which is the newest time of issue that a
+   forgotten stream had accepted. A frame of an unknown stream is accepted only if it was issued after the floor.
 
-   This lets no replay in. Let a frame be accepted, and come again. If its stream was kept, the window knows its
-   number. If its stream was forgotten, the floor is at or above its time of issue, because floors never fall. If its
-   stream was forgotten and then opened again by a later frame, the new window would take the old number for a missing
-   one; therefore each window also remembers the floor with which it was opened, and accepts nothing at or below it.
+   This admits no replay. Suppose that an accepted frame arrives again. If its stream was kept, the window knows
+   its number. If its stream was forgotten, the floor is at or above its time of issue, because floors never fall.
+   If the stream was forgotten and then reopened by a later frame, the new window would treat the old number as
+   missing. Each window therefore also remembers the floor at its opening, and accepts nothing at or below it.
 
-   When the last stream of a key is forgotten, the key's floor goes into the floor with which unknown keys begin. A key
-   that opens a stream gives up a stream of its own, so it can't push out another's. Only a new key takes one, from the
-   key that has been silent the longest. No clock is read for any of this.
+   When the last stream of a key is forgotten, the key's floor raises the initial floor of unknown keys. A known
+   key that opens a stream gives up one of its own, so it cannot evict the streams of other keys. Only a new key
+   evicts a stream of the key that has been silent the longest. None of this reads a clock.
 
-5. **Durable events** are delivered again after a crash, on purpose. Their number alone can't tell such a redelivery
-   from a copy that somebody stored a second time. The place in the log can: a consumer's first delivery of a number
-   *claims* the place from which it came. Another delivery from that place passes until the event is completed. One
-   from any other place is a copy, and is refused. See `durable_claims`.
+5. **Durable events** are deliberately redelivered after a crash. The number alone cannot distinguish a redelivery from
+   a copy that somebody stored a second time, but the position in the log can. A consumer's first delivery of a number
+   *claims* its position. Further deliveries from that position are accepted until the event is completed. A delivery
+   from any other position is a copy, and is refused. See `_replay_claims`.
 
-6. **Many durable streams.** Claims are stored, so they need a bound, too. The streams of a key are spread over a fixed
-   number of pages. A page that is full forgets the least recently used stream, and keeps a floor as in step 4. See
-   `pages`.
+6. **Many durable streams.** Stored claims also need a bound. The streams of a key are spread over a fixed number of
+   pages. A full page forgets its least recently used stream, and keeps a floor as in step 4. See `_replay_pages`.
 
-7. **Many nodes.** The nodes of a durable consumer share its events, so they must share the claims. Each node writes
-   its own claims into a stream of the realm, reads those of the others, and hands an event to a handler only after its
-   claim has been stored. See `positions`.
+7. **Many nodes.** The nodes of a durable consumer share its events, so they must share the claims. Each node writes its
+   own claims to a stream of the realm, and reads the claims of the other nodes. It passes an event to a handler only
+   after its claim has been stored. See `_replay_claim_store`.
 
 Reference: RFC 4303 (section 3.4.3), RFC 6479.
 """
@@ -59,7 +57,7 @@ from collections import OrderedDict
 from typing import NamedTuple
 
 WINDOW = 4096
-"""Frames that may overtake another one of their stream."""
+"""The number of frames that may overtake an earlier frame of their stream."""
 CAPACITY = 65536
 
 StreamKey = tuple[str, int, str, str]
@@ -67,12 +65,12 @@ StreamKey = tuple[str, int, str, str]
 
 
 class ReplayVerdict(NamedTuple):
-    """A judgement.
+    """The result of checking a live frame for a replay.
 
     Attributes:
-        refusal: why it is refused; empty when it is accepted.
-        skipped: how many frames of the stream, just before this one, are still missing.
-        late: whether a later frame of the stream had come before.
+        refusal: The reason for refusing the frame, or empty if the frame is accepted.
+        skipped: How many frames immediately before this frame are still missing.
+        late: Whether a later frame of the stream arrived first.
     """
 
     refusal: str = ""
@@ -81,13 +79,13 @@ class ReplayVerdict(NamedTuple):
 
 
 class ReplayWindow:
-    """Which numbers of one stream have come: step 2 above.
+    """A sliding window of the frame numbers that have arrived in one stream (step 2).
 
     Attributes:
-        highest: the highest number that has come.
-        missing: bit i: the number `highest` - i has not come.
-        newest_us: the newest time of issue.
-        floor_us: nothing that was issued then or before is accepted: step 4.
+        highest: The highest number that has arrived.
+        missing: A bit mask. Bit i is set if the number ``highest - i`` has not arrived.
+        newest_us: The newest time of issue.
+        floor_us: Frames issued at or before this time are refused (step 4).
     """
 
     __slots__ = ("floor_us", "highest", "missing", "newest_us")
@@ -99,12 +97,12 @@ class ReplayWindow:
         self.newest_us = issued_us
 
     def take(self, number: int, window: int = WINDOW) -> ReplayVerdict:
-        """A number of the stream has come."""
+        """Record the arrival of a number, and return the verdict."""
         ahead = number - self.highest
-        if ahead == 1 and not self.missing:  # nearly always
+        if ahead == 1 and not self.missing:  # This is the usual case.
             self.highest = number
             return _NEXT
-        if ahead > 0:  # the window moves up; the numbers in between are missing
+        if ahead > 0:  # The window moves up, and the numbers in between are missing.
             if ahead >= window:
                 self.missing = (1 << window) - 2
             else:
@@ -126,7 +124,7 @@ _FORGOTTEN = ReplayVerdict("its stream was forgotten after it was issued: it may
 
 
 class _SignerStreams:
-    """One key: its streams, the least recently used first, and its floor (step 4)."""
+    """The streams of one key, with the least recently used first, and the key's floor (step 4)."""
 
     __slots__ = ("floor_us", "streams")
 
@@ -136,12 +134,12 @@ class _SignerStreams:
 
 
 class ReplayDetector:
-    """The live frames that one node has accepted since its start.
+    """Detects replays among the live frames that one node has received since its start.
 
     Args:
-        boot_us: the start, microseconds since 1970.
-        capacity: streams that are kept, at least 1.
-        window: frames that may overtake another one of their stream.
+        boot_us: The node's start time, in microseconds since 1970.
+        capacity: The number of streams to remember, at least 1.
+        window: The number of frames that may overtake an earlier frame of their stream.
     """
 
     def __init__(self, boot_us: int, *, capacity: int = CAPACITY, window: int = WINDOW) -> None:
@@ -150,7 +148,7 @@ class ReplayDetector:
         self._window = window
         self._floor_us = -1
         self._count = 0
-        self._speakers: OrderedDict[bytes, _SignerStreams] = OrderedDict()  # those that spoke last are last
+        self._speakers: OrderedDict[bytes, _SignerStreams] = OrderedDict()  # The most recent signer is last.
 
     def __len__(self) -> int:
         return self._count
@@ -158,14 +156,14 @@ class ReplayDetector:
     def judge(
         self, key: bytes, stream: StreamKey, number: int, issued_us: int, *, begins: bool = False
     ) -> ReplayVerdict:
-        """Whether a frame that `key` has signed is new. If it is, its number counts as come from now on.
+        """Check whether a frame signed by `key` is new. If it is, mark its number as received.
 
         Args:
-            key: the signer's public key.
-            stream: the frame's stream, as this subscription hears it.
-            number: the frame's number in the stream, from 1.
-            issued_us: the time of its signature, microseconds since 1970.
-            begins: the sender had forgotten the stream, and counts on from a higher number: nothing was skipped.
+            key: The signer's public key.
+            stream: The frame's stream, which includes the subscription.
+            number: The frame's number in the stream, from 1.
+            issued_us: The time of its signature, microseconds since 1970.
+            begins: The sender had forgotten the stream and continues from a higher number, so nothing was skipped.
         """
         if issued_us < self._boot_us:
             return ReplayVerdict("it was issued before this node's boot")
@@ -186,7 +184,7 @@ class ReplayDetector:
     def _first(
         self, key: bytes, speaker: _SignerStreams | None, stream: StreamKey, number: int, issued_us: int
     ) -> ReplayVerdict:
-        """Opens a stream that is not known, if the frame was issued above the floor."""
+        """Open an unknown stream, if the frame was issued after the floor."""
         if issued_us <= (speaker.floor_us if speaker else self._floor_us):
             return _FORGOTTEN
         if self._count >= self._capacity:
@@ -199,7 +197,7 @@ class ReplayDetector:
         return _NEXT
 
     def _forget_one(self, newcomer: _SignerStreams | None) -> None:
-        """Forgets a stream of the key that opens one; for a new key, one of the key that was silent the longest."""
+        """Forget a stream of the key that is opening one. A new key evicts from the key that was silent the longest."""
         key, silent = next(iter(self._speakers.items()))
         speaker = newcomer or silent
         _, forgotten = speaker.streams.popitem(last=False)

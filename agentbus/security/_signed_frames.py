@@ -1,25 +1,25 @@
-"""The bytes of a signed frame: one signature, a header, the body. Pure but for the hash.
+"""The binary format of a signed frame: a signature, a header and the body. This module does no I/O.
 
 ::
 
-    signature  64   Ed25519, over DOMAIN and the SHA-256 of what stands below
-    flags       1   1: durable; 2: the sender begins to count anew (it had forgotten this stream); no others
+    signature  64   Ed25519, over DOMAIN and the SHA-256 described below
+    flags       1   1: durable; 2: the sender had forgotten this stream and restarts its count; no others
     issued      8   microseconds since 1970, by the sender's clock; integers are big-endian
-    expires     8   likewise
-    epoch       8   of the sender's node
-    number      8   of the frame among those of this sender, epoch and subject; from 1, one by one
-    source      1   its length
-    enrolment   2   its length
+    expires     8   in the same unit
+    epoch       8   the epoch of the sender's node
+    number      8   consecutive from 1 for each sender, epoch and subject
+    source      1   the length of the sender's name
+    enrolment   2   the length of the enrolment
     source          the sender's name
     enrolment       the names that the key may use, signed by an enroller
     body            the frame
 
-The hash is over the length (2 bytes) and the text of the subject, likewise of the reply subject, then all of the above
-after the signature, byte for byte as it came. So a frame that is moved to another subject, or whose answer is to go
-elsewhere, is one that nobody has signed. A receiver verifies the bytes as they came, and never serializes them again.
+The hash covers the subject and the reply subject, each after its length (2 bytes), and then every byte after the
+signature. Changing the subject or the reply subject therefore invalidates the signature. A receiver verifies the bytes
+as they arrived, and never serializes them again.
 
-The header is not protobuf: what is verified must not be parsed before by code that skips unknown fields, and bytes at
-fixed places have one reading.
+The header is not protobuf, because a parser that skips unknown fields must not run before verification, and because
+fixed offsets allow only one interpretation.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _LENGTH = Struct(">H")
 _START = SIGNATURE + _NUMBERS.size
 _DURABLE, _BEGINS = 1, 2
 OVERHEAD = _START + MAX_SOURCE + MAX_ENROLMENT
-"""Bytes that signing adds to a frame, at most."""
+"""The maximum number of bytes that signing adds to a frame."""
 
 
 class Header(NamedTuple):
@@ -58,10 +58,10 @@ class Header(NamedTuple):
 
 
 def packed(header: Header) -> bytes:
-    """The bytes between the signature and the body. Raises `Unauthorized` if the name or the enrolment is too long."""
+    """Return the bytes between signature and body. Raises `Unauthorized` if the name or the enrolment is too long."""
     source = header.source.encode()
     if len(source) > MAX_SOURCE or len(header.enrolment) > MAX_ENROLMENT:
-        raise Unauthorized(f"the name {header.source[:40]!r}..., or its enrolment, is too long to travel with frames")
+        raise Unauthorized(f"the name {header.source[:40]!r}..., or its enrolment, is too long for a frame header")
     numbers = _NUMBERS.pack(
         _DURABLE * header.durable | _BEGINS * header.begins,
         header.issued_us,
@@ -75,7 +75,7 @@ def packed(header: Header) -> bytes:
 
 
 def parsed(sealed: bytes) -> tuple[Header, int]:
-    """The header, and where the body starts. Nothing of it is verified yet. Raises `Unauthorized`."""
+    """Return the unverified header and the offset of the body. Raises `Unauthorized`."""
     if len(sealed) < _START:
         raise Unauthorized(f"not a signed frame: {len(sealed)} bytes")
     flags, issued_us, expires_us, epoch, number, names, enrolled = _NUMBERS.unpack_from(sealed, SIGNATURE)
@@ -88,7 +88,7 @@ def parsed(sealed: bytes) -> tuple[Header, int]:
     return Header(source, epoch, number, issued_us, expires_us, durable, begins, sealed[middle:end]), end
 
 
-@lru_cache(maxsize=1024)  # a sender's name comes with each of its frames
+@lru_cache(maxsize=1024)  # Every frame of a sender repeats its name.
 def _name(octets: bytes) -> str:
     try:
         return check_name(octets.decode("ascii"), "sender")
@@ -97,9 +97,10 @@ def _name(octets: bytes) -> str:
 
 
 def signable(subject: str, reply: str, head: bytes, body: bytes | memoryview = b"") -> bytes:
-    """The bytes to sign, for a frame to `subject`: `head` and `body` are the signed frame without its signature. They
-    are hashed one after the other, since joining them copies a frame. Raises `Unauthorized` for a subject that can't be
-    signed."""
+    """Return the bytes to sign for a frame. Raises `Unauthorized` for a subject that cannot be signed.
+
+    `head` and `body` are the signed frame without its signature. They are hashed separately, to avoid copying the body.
+    """
     try:
         to, back = subject.encode(), reply.encode()
         address = _LENGTH.pack(len(to)) + to + _LENGTH.pack(len(back)) + back

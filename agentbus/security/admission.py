@@ -1,16 +1,17 @@
-"""Admission: policies that decide which newcomers are enrolled, and with which vote. Pure: the time is an argument.
+"""Admission policies, which decide whether a newcomer is enrolled and whether it gets a vote.
 
-Policies are asked with `decide`; `AllOf` joins them. None of them proves that an applicant is honest:
+Call `decide` with the current time, and combine policies with `AllOf`. The policies do no I/O. None of them proves that
+an applicant is honest.
 
-* `RealmKey`: newcomers that know a secret of the realm.
-* `Quorum`: newcomers for which k of n members have signed.
-* `Puzzle`: newcomers that have spent some computing time. **A speed bump, no more**: it slows a crowd of new identities
-  down by a constant factor, and slows the poor more than the rich.
-* `Quota`: a number of newcomers for each sponsor and period; more are declined, or have no vote.
-* `Probation`: all newcomers, without a vote at first.
+* `RealmKey` admits newcomers that know a secret of the realm.
+* `Quorum` admits newcomers for which k of n members have signed.
+* `Puzzle` demands a proof of work. **It does not stop a Sybil attack.** It slows the attack by a constant factor, and
+  it slows weak machines more than strong ones.
+* `Quota` limits the newcomers of each sponsor in a period. Further newcomers are declined, or get no vote.
+* `Probation` admits all newcomers, but delays their vote.
 
-Invariants: a policy's memory is bounded; a policy that declines remembers nothing but used nonces. Nobody vouches for
-itself, and a voucher counts once, for one application, until the time in it.
+Every policy uses bounded memory, and a policy that declines remembers only used nonces. Nobody can vouch for itself. A
+voucher counts once, for one application, until it expires.
 """
 
 from __future__ import annotations
@@ -56,8 +57,13 @@ _STAMP, _MAC, _COUNTER = 8, 16, 8
 
 
 class Voucher(NamedTuple):
-    """A member's signature for an application: the member's key, its signature over the end of validity and the
-    application's body, and that end, seconds since 1970."""
+    """A member's signature in support of an application.
+
+    Attributes:
+        key: The member's public key.
+        signature: The signature over `until_s` and the application's body.
+        until_s: The expiry time, in seconds since 1970.
+    """
 
     key: bytes
     signature: bytes
@@ -65,7 +71,7 @@ class Voucher(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """A puzzle: `solve` answers it. `bits`: zeros that the hash has to begin with."""
+    """A proof-of-work puzzle for `solve`. The hash of a solution must start with `bits` zero bits."""
 
     nonce: bytes
     bits: int
@@ -76,14 +82,14 @@ class Application:
     """A newcomer's request to be enrolled. The enroller has checked that the newcomer holds the key.
 
     Attributes:
-        body: the request as bytes, with key, realm, node, agents and role. All proofs are about these bytes.
-        key: the Ed25519 public key, 32 bytes.
-        realm, node, role: the realm, the node's name and the role that it asks for.
-        sponsor: the key of the first member that vouches for it; empty for none.
-        vouchers: members' signatures.
-        join: for `RealmKey`, by `join_proof`.
-        solution: for `Puzzle`, by `solve`.
-        members: the keys of those that may vouch now, as the enroller knows them.
+        body: The request as bytes, with key, realm, node, agents and role. All proofs are about these bytes.
+        key: The Ed25519 public key, 32 bytes.
+        realm, node, role: The requested realm, node name and role.
+        sponsor: The key of the first member that vouches for the newcomer, or empty.
+        vouchers: Members' signatures.
+        join: The result of `join_proof`, for `RealmKey`.
+        solution: The result of `solve`, for `Puzzle`.
+        members: The keys of the members that may currently vouch.
     """
 
     body: bytes
@@ -100,11 +106,11 @@ class Application:
 
 @dataclass(frozen=True, slots=True)
 class Admitted:
-    """The decision to enroll.
+    """The decision to enroll a newcomer.
 
     Attributes:
-        vote: whether it will have a vote.
-        vote_after_s: seconds until it has.
+        vote: Whether the newcomer will have a vote.
+        vote_after_s: Seconds until the newcomer gets its vote.
     """
 
     vote: bool = True
@@ -113,7 +119,7 @@ class Admitted:
 
 @dataclass(frozen=True, slots=True)
 class Declined:
-    """The decision not to enroll, with the reason for people, and with a puzzle if solving it would help."""
+    """The decision not to enroll a newcomer, with a readable reason, and with a puzzle if solving it would help."""
 
     reason: str
     puzzle: Challenge | None = None
@@ -123,24 +129,25 @@ Decision = Admitted | Declined
 
 
 class Admission(Protocol):
-    """A policy: decides about newcomers."""
+    """The interface of an admission policy."""
 
     def decide(self, application: Application, now: float) -> Decision:
-        """Decides about an application; `now` in seconds since 1970."""
+        """Decide on an application. `now` is in seconds since 1970."""
         ...
 
 
 class AllOf:
-    """All policies have to admit, in this order; the first that declines decides. Put `Quota` last: it counts what it
-    admits.
+    """Admits a newcomer only if all policies admit it. The first policy that declines ends the evaluation.
+
+    Put `Quota` last, because it counts every newcomer that it admits.
 
     Args:
-        policies: at least one.
+        policies: At least one policy, in the order of evaluation.
     """
 
     def __init__(self, *policies: Admission) -> None:
         if not policies:
-            raise ConfigurationError("AllOf() of nothing would admit anybody: name a policy")
+            raise ConfigurationError("AllOf() without policies would admit anybody. Pass at least one policy.")
         self.policies = policies
 
     def decide(self, application: Application, now: float) -> Decision:
@@ -155,7 +162,7 @@ class AllOf:
 
 
 def join_proof(secret: str, body: bytes) -> bytes:
-    """Proves knowledge of the realm's key without showing it."""
+    """Prove knowledge of the realm's join key without revealing the key."""
     return hmac.digest(secret.encode(), JOIN + body, sha256)
 
 
@@ -163,7 +170,7 @@ class RealmKey:
     """Admits newcomers that know the realm's key.
 
     Args:
-        secret: the key, or a function that returns the current one.
+        secret: The key, or a function that returns the current one.
     """
 
     def __init__(self, secret: str | Callable[[], str]) -> None:
@@ -178,7 +185,7 @@ class RealmKey:
         if hmac.compare_digest(join_proof(self._present(), application.body), application.join):
             return Admitted()
         if not application.join:
-            return Declined("this realm demands the join key: --join-key")
+            return Declined("this realm demands the join key. Pass it with --join-key.")
         return Declined("that is not this realm's join key")
 
     def _present(self) -> str:
@@ -189,7 +196,7 @@ class RealmKey:
 
 
 def vouch(member: KeyPair, body: bytes, until_s: float) -> Voucher:
-    """A member's voucher for an application, valid until a time in seconds since 1970."""
+    """Sign a voucher for an application. It is valid until `until_s`, in seconds since 1970."""
     return Voucher(member.key, member.sign(_word(body, int(until_s))), int(until_s))
 
 
@@ -201,13 +208,13 @@ class Quorum:
     """Admits newcomers for which k distinct members have signed.
 
     Args:
-        k: the number of signatures.
-        members: the members' keys; by default those that the enroller knows at the time, `Application.members`.
+        k: The number of signatures.
+        members: The members' keys. The default is `Application.members`, the members that the enroller currently knows.
     """
 
     def __init__(self, k: int, members: Collection[bytes] | None = None) -> None:
         if k < 1 or (members is not None and k > len(set(members))):
-            raise ConfigurationError(f"Quorum: k={k}: at least 1, and no more than there are members")
+            raise ConfigurationError(f"Quorum: k={k} must be at least 1, and at most the number of members")
         self._k = k
         self._members = members
 
@@ -219,12 +226,13 @@ class Quorum:
             return Admitted()
         have = f"{len(good)} member has" if len(good) == 1 else f"{len(good)} members have"
         return Declined(
-            f"{have} signed for it, and it takes {self._k}: agentbus identity request, then agentbus identity vouch"
+            f"{have} signed for it, and it takes {self._k}. "
+            "Run agentbus identity request, and ask members to run agentbus identity vouch."
         )
 
 
 def solve(challenge: bytes, key: bytes, realm: str, bits: int) -> bytes:
-    """Solves a puzzle: takes ``2 ** bits`` hashes on average, some 1,000,000 a second in Python.
+    """Solve a puzzle. This takes ``2 ** bits`` hashes on average, and Python computes about a million a second.
 
     Returns:
         The value for `Application.solution`.
@@ -241,20 +249,23 @@ def solve(challenge: bytes, key: bytes, realm: str, bits: int) -> bytes:
 
 
 class Puzzle:
-    """A speed bump: admits newcomers that have solved a puzzle over their key, the realm and a nonce of this enroller.
+    """Admits newcomers that show a proof of work over their key, the realm and a nonce from this enroller.
 
-    A machine with a graphics card does a thousand million hashes a second: at 20 bits a thousand identities cost it a
-    second. What holds a crowd off is `Quorum`, `Quota` and `Probation`. Reference: A. Back, Hashcash (2002).
+    This only slows a Sybil attack. A GPU computes a billion hashes a second, so at 20 bits it creates a thousand
+    identities a second. Use `Quorum`, `Quota` and `Probation` against such attacks. Reference: A. Back, Hashcash
+    (2002).
 
     Args:
-        bits: zeros that the hash begins with; 1 to 64.
-        secret: by which the enroller knows its own nonces, 16 bytes at least.
-        valid_s: seconds for which a nonce is good, once.
+        bits: The number of leading zero bits in the hash, from 1 to 64.
+        secret: The secret with which the enroller recognizes its own nonces, at least 16 bytes.
+        valid_s: Seconds for which a nonce is valid. Each nonce can be used once.
     """
 
     def __init__(self, bits: int, secret: bytes, valid_s: float = 120.0) -> None:
         if not 1 <= bits <= 64 or len(secret) < 16 or not 0 < valid_s < float("inf"):
-            raise ConfigurationError("Puzzle: bits from 1 to 64, a secret of 16 bytes at least, valid_s above 0")
+            raise ConfigurationError(
+                "Puzzle: bits must be from 1 to 64, the secret must have at least 16 bytes, and valid_s must be above 0"
+            )
         self.bits = bits
         self._secret = secret
         self._valid_s = valid_s
@@ -266,7 +277,7 @@ class Puzzle:
         return 1 << self.bits
 
     def challenge(self, key: bytes, realm: str, now: float) -> bytes:
-        """A nonce for that key. The enroller need not remember it."""
+        """Create a nonce for a key. The enroller does not need to remember it."""
         stamp = int(now * 1000).to_bytes(_STAMP, "big")
         return stamp + self._mac(stamp, key, realm)
 
@@ -278,7 +289,7 @@ class Puzzle:
             return Declined(f"solve the puzzle first; it takes some {self.expected_hashes} hashes", puzzle)
         stamp, challenge = solution[:_STAMP], solution[:-_COUNTER]
         if not hmac.compare_digest(self._mac(stamp, key, realm), solution[_STAMP:-_COUNTER]):
-            return Declined("the puzzle is not one of this enroller's, for this key and realm")
+            return Declined("this enroller has not issued the puzzle for this key and realm")
         until = int.from_bytes(stamp, "big") / 1000 + self._valid_s
         if now >= until:
             return Declined(f"the puzzle was good for {self._valid_s:g} s: ask for another")
@@ -290,7 +301,7 @@ class Puzzle:
         if len(self._spent) >= MAX_SPENT:
             self._spent = {nonce: end for nonce, end in self._spent.items() if end > now}
             if len(self._spent) >= MAX_SPENT:
-                return Declined("too many apply now: try again later")
+                return Declined("too many newcomers are applying. Try again later.")
         self._spent[challenge] = until
         return Admitted()
 
@@ -299,31 +310,32 @@ class Puzzle:
 
 
 class Quota:
-    """Limits how many identities one sponsor (the first member that vouches) may bring in a period. Newcomers without a
-    sponsor are counted together. A key that comes again under the same node name counts once; under another name it
-    counts again.
+    """Limits how many identities one sponsor (the first member that vouches) may bring in during a period.
+
+    Newcomers without a sponsor are counted together. A key that applies again counts once under the same node name, and
+    again under another name.
 
     Args:
-        per_sponsor: identities in a period.
-        period_s: seconds.
-        beyond: what happens to more: ``"decline"``, or ``"no vote"``: they are enrolled without a vote.
+        per_sponsor: The number of identities in a period.
+        period_s: The period, in seconds.
+        beyond: ``"decline"`` declines further newcomers, and ``"no vote"`` enrolls them without a vote.
     """
 
     def __init__(self, per_sponsor: int, period_s: float, *, beyond: Literal["decline", "no vote"] = "decline") -> None:
         if per_sponsor < 0 or not 0 < period_s < float("inf") or beyond not in ("decline", "no vote"):
-            raise ConfigurationError("Quota: per_sponsor >= 0, period_s > 0, beyond='decline' or 'no vote'")
+            raise ConfigurationError("Quota: use per_sponsor >= 0, period_s > 0, beyond='decline' or 'no vote'")
         self._per_sponsor = per_sponsor
         self._period_s = period_s
         self._beyond = beyond
         self._admitted: dict[bytes, deque[tuple[float, bytes]]] = {}
 
     def kept(self) -> dict[bytes, list[tuple[float, bytes]]]:
-        """The counts, to be stored and given to `recall` after a restart: for each sponsor the times, and the
-        newcomers."""
+        """Return each sponsor's admission times and newcomers. Store them, and pass them to `recall` after a
+        restart."""
         return {sponsor: list(times) for sponsor, times in self._admitted.items() if times}
 
     def recall(self, kept: Mapping[bytes, Iterable[tuple[float, bytes]]]) -> None:
-        """Continues from a result of `kept`."""
+        """Restore the counts from a result of `kept`."""
         self._admitted = {sponsor: deque(times) for sponsor, times in kept.items()}
 
     def follow(self, former: bytes, key: bytes) -> None:
@@ -341,7 +353,7 @@ class Quota:
         times = self._admitted.get(sponsor, deque[tuple[float, bytes]]())
         while times and times[0][0] <= since:
             times.popleft()
-        asking = application.key + application.node.encode()  # a key that has left its seat to another comes anew
+        asking = application.key + application.node.encode()  # A key that applies under another name counts again.
         if any(who == asking for _, who in times):
             return Admitted()
         if len(times) < self._per_sponsor and self._has_room(sponsor, since):
@@ -360,10 +372,10 @@ class Quota:
 
 
 class Probation:
-    """Admits all newcomers, without a vote for a time.
+    """Admits all newcomers, but delays their vote.
 
     Args:
-        seconds: how long.
+        seconds: The length of the delay.
     """
 
     def __init__(self, seconds: float) -> None:
@@ -377,7 +389,7 @@ class Probation:
 
 
 def quotas(policy: Admission) -> Iterator[Quota]:
-    """The quotas in a policy, in its order. An enroller stores their counts."""
+    """Yield the quotas of a policy in order. An enroller stores their counts."""
     if isinstance(policy, AllOf):
         for each in policy.policies:
             yield from quotas(each)
@@ -386,7 +398,7 @@ def quotas(policy: Admission) -> Iterator[Quota]:
 
 
 def vouching(application: Application, members: Iterable[bytes], now: float) -> set[bytes]:
-    """The members that have signed for it, with a voucher that is still valid; without the applicant itself."""
+    """Return the members whose voucher for the application is still valid, excluding the applicant itself."""
     wanted = frozenset(members) - {application.key}
     told = {voucher.key: voucher for voucher in application.vouchers[:MAX_VOUCHERS] if voucher.until_s > now}
     return {

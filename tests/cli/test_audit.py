@@ -205,7 +205,7 @@ def test_what_is_no_record_is_passed_over(tmp_path: Path, capsys: pytest.Capture
         (["show", "{log}", "--follow"], 2, "goes with tail"),
         (["show", "{log}", "--checkpoint", "x"], 2, "go with verify"),
         (["verify", "{log}", "--checkpoint", "nowhere"], 1, "nowhere: No such file"),
-        (["verify", "{log}", "--key", "nonsense"], 1, "no verifier key"),
+        (["verify", "{log}", "--key", "nonsense"], 1, "not a verifier key"),
         (
             ["show", "{log}", "--key", str(Key.of(Ed25519("example.org/other", bytes(32))))],
             1,

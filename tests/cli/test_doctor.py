@@ -135,7 +135,7 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         settings = world.realm.server() / "server.conf"
         settings.write_text(settings.read_text().replace("max_connections: 4096", "max_connections: 9000"))
         (finding,) = await doctor(place)
-        assert finding["problem"].endswith("than its files have: max_connections, certificate.")
+        assert finding["problem"].endswith("from its files: max_connections, certificate.")
         assert finding["remedy"].startswith("Restart it")
     finally:
         world.stop()

@@ -261,11 +261,11 @@ def test_without_the_operators_keys(realm: str, capsys: pytest.CaptureFixture[st
     [
         (["--admit", "friendship"], "use join-key, quorum:K or puzzle:BITS"),
         (["--admit", "quorum:0"], "admits nobody"),
-        (["--admit", "quorum:1", "--admit", "quorum:2"], "name each form once"),
+        (["--admit", "quorum:1", "--admit", "quorum:2"], "each rule only once"),
         (["--admit", "puzzle:25"], "24 bits at most"),
-        (["--quota", "many"], "is no quota"),
-        (["--quota", "1/0"], "is no quota"),
-        (["--quota", "1/60:no-vote!"], "is no quota"),
+        (["--quota", "many"], "is not a quota"),
+        (["--quota", "1/0"], "is not a quota"),
+        (["--quota", "1/60:no-vote!"], "is not a quota"),
     ],
 )
 def test_demands_that_can_not_be(
@@ -336,7 +336,7 @@ def test_a_member_vouches_for_what_was_signed_and_not_for_itself(
         Path(request).write_text(json.dumps({**shown, **damage}))
         assert failure(capsys, "identity", "vouch", member, request, word)
     Path(word).write_text("{}")
-    with pytest.raises(ConfigurationError, match="holds no member's word"):
+    with pytest.raises(ConfigurationError, match="holds no voucher"):
         read_voucher(Path(word))
 
 

@@ -161,7 +161,7 @@ def test_a_log_does_not_open_over_records_that_are_not_its_own(tmp_path: Path, n
     content, hashes = bundle.read_bytes(), tile.read_bytes()
     if name.endswith(".p/88"):  # the others are looked at by audits, and when a tile has to be made anew
         bundle.write_bytes(content[:-1] + b"\0")
-        with pytest.raises(LedgerInvalid, match="not those of the checkpoint"):
+        with pytest.raises(LedgerInvalid, match="do not match the checkpoint"):
             asyncio.run(reopened(folder))
         assert tile.read_bytes() == hashes
     tile.unlink()

@@ -124,9 +124,9 @@ def test_a_puzzle_is_solved_once_in_time_for_one_key() -> None:
     assert isinstance(declined, Declined)
     assert declined.puzzle == Challenge(challenge, 8)
     assert "256 hashes" in reason(puzzle, asked, 1001.0)
-    assert "not one of this enroller's" in reason(puzzle, replace(solved, key=pair(5).key), 1001.0)
-    assert "not one of this enroller's" in reason(puzzle, replace(solved, realm="other"), 1001.0)
-    assert "not one of this enroller's" in reason(Puzzle(8, b"t" * 16), solved, 1001.0)
+    assert "has not issued the puzzle" in reason(puzzle, replace(solved, key=pair(5).key), 1001.0)
+    assert "has not issued the puzzle" in reason(puzzle, replace(solved, realm="other"), 1001.0)
+    assert "has not issued the puzzle" in reason(Puzzle(8, b"t" * 16), solved, 1001.0)
     assert "good for 60 s" in reason(puzzle, solved, 1060.0)
     assert puzzle.decide(solved, 1001.0) == Admitted()
     assert "has been used" in reason(puzzle, solved, 1002.0)
@@ -161,7 +161,7 @@ def sponsored(number: int, sponsor: KeyPair) -> Application:
 
 
 def test_who_shows_no_join_key_is_told_to() -> None:
-    assert "demands the join key: --join-key" in reason(RealmKey("secret"), application(1))
+    assert "demands the join key. Pass it with --join-key" in reason(RealmKey("secret"), application(1))
 
 
 def test_a_quota_is_of_a_sponsor_and_a_period() -> None:

@@ -119,7 +119,7 @@ def test_a_fork_is_not_taken_and_is_evidence() -> None:
     with pytest.raises(Unauthorized, match="two different sets of number 1"):
         electorate.take(other)
     follows_other = epoch(2, seats(2), digest(other))
-    with pytest.raises(Unauthorized, match="follows another 1"):
+    with pytest.raises(Unauthorized, match="follows a different set 1"):
         electorate.take(follows_other)
     assert electorate.forks == [Fork(first, other), Fork(first, follows_other)]
     for evidence in electorate.forks[0]:
@@ -267,7 +267,7 @@ def test_a_nodes_name_has_one_key() -> None:
 def test_a_key_has_one_name() -> None:
     register = Register("town", ISSUER)
     register.admit(asked(1), Admitted(), 0.0, until_s=50.0)
-    with pytest.raises(Refused, match="enrolled as node 'n1': one key, one node, one vote"):
+    with pytest.raises(Refused, match=r"enrolled as node 'n1'\. One key can belong to only one node"):
         register.admit(asked(1, node="second"), Admitted(), 0.0)
     register.admit(asked(1, node="second"), Admitted(), 50.0)  # the first has ended
 

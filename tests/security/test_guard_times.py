@@ -59,7 +59,7 @@ def test_a_durable_frame_is_good_for_long_also_when_the_enrolment_is_over() -> N
     clock, other = Clock(), Clock()
     speaks, hears = exchange(clock, other)
     sent = speaks.seal(b"", subject="x", reply="", source="a", epoch=1, durable=True)
-    assert "the other way round" in passes(hears, sent)
+    assert "arrived as a live one" in passes(hears, sent)
     other.now += 29 * 86400.0
     assert passes(hears, sent, durable=True) == ""
     other.now += 2 * 86400.0

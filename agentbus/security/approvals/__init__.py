@@ -1,21 +1,21 @@
-"""Human in the loop: calls that wait until a person has signed a yes.
+"""Human-in-the-loop approvals: calls that wait until a person has signed an approval.
 
-* `Approvals`: the agent that asks, one on each node that has an ``@rpc(..., approval="payments")``
-* `ApprovalDecided`: the event that tells what became of each call; its topic is the approval's name
-* `Answer`, `signed_answer`, `AnswerRequest`, `WaitingRequest`: for programs that answer in a person's name
-* `ApprovalsConfig`: how long, how many
+* `Approvals` is the agent that asks people. Host one on each node that has an ``@rpc(..., approval="payments")``.
+* `ApprovalDecided` is the event that reports the outcome of each call. Its topic is the approval's name.
+* `Answer`, `signed_answer`, `AnswerRequest` and `WaitingRequest` are for programs that answer on behalf of a person.
+* `ApprovalsConfig` sets timeouts and limits.
 
-Why it is so:
+Design decisions:
 
-* The node holds a call back before its mailbox, and the desk decides. There is no other way into that mailbox, so no
-  request by name, by type or to all, and no award, can pass by.
-* A call that waits for a person has no place in the mailbox, or a person's lunch would stop the behavior.
+* The node holds a call before it enters the mailbox, and `Approvals` decides. The mailbox has no other entrance, so no
+  request (by name, by type or to all) and no award can bypass the approval.
+* A pending call takes no place in the mailbox. Otherwise an absent person would block the behavior.
 * An answer is a signature over everything that identifies the call, so it counts for no other call, and no session has
-  to be trusted. The person's program computes the request's hash from what it has shown, not from what the desk says.
-* The record is published before the call runs. So it may say yes for a call that has not run, and never misses one that
-  has.
-* Answers go to all desks, and the one that is named takes them: desks have one name on all nodes, and a queue group
-  would pick any of them.
+  to be trusted. The person's program computes the request's hash from the data that it has displayed.
+* The decision is published before the call runs. The record may therefore show an approval for a call that did not run,
+  but it never omits a call that ran.
+* Answers go to all `Approvals` agents, and only the agent on the named node accepts them. These agents have the same
+  name on all nodes, so a queue group would pick an arbitrary one.
 """
 
 from __future__ import annotations

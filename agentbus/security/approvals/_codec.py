@@ -1,4 +1,4 @@
-"""Converts answers and waiting calls to protobuf and back. Nothing else reads this wire code."""
+"""Convert answers and pending calls to and from protobuf. No other module uses their generated code."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ __all__ = [
 ]
 
 MAX_BYTES = 8192
-"""Of an answer."""
+"""The maximum size of an answer."""
 MAX_REASON = 1000
-"""Characters of a reason."""
+"""The maximum number of characters in a reason."""
 
 _OUTCOMES = {
     Outcome.APPROVED: APPROVAL_OUTCOME_APPROVED,
@@ -58,7 +58,7 @@ _OUTCOMES = {
 
 
 def encode_answer(answer: Answer) -> bytes:
-    """The bytes that are signed."""
+    """Return the bytes that the person signs."""
     about = answer.about
     return ApprovalAnswer(
         realm=about.realm,
@@ -76,15 +76,15 @@ def encode_answer(answer: Answer) -> bytes:
 
 
 def decode_answer(body: bytes) -> Answer:
-    """The answer. Raises `Unauthorized` when the bytes are none."""
+    """Decode an answer. Raises `Unauthorized` if the bytes are not a valid answer."""
     if len(body) > MAX_BYTES:
-        raise Unauthorized(f"an answer of {len(body)} bytes: at most {MAX_BYTES}")
+        raise Unauthorized(f"the answer has {len(body)} bytes, but at most {MAX_BYTES} are allowed")
     try:
         message = ApprovalAnswer.FromString(body)
     except DecodeError as error:
-        raise Unauthorized(f"not an answer to a call that waits: {error}") from None
+        raise Unauthorized(f"not an answer to a pending call: {error}") from None
     if len(message.reason) > MAX_REASON:
-        raise Unauthorized(f"a reason of {len(message.reason)} characters: at most {MAX_REASON}")
+        raise Unauthorized(f"the reason has {len(message.reason)} characters, but at most {MAX_REASON} are allowed")
     about = Subject(
         realm=message.realm,
         node=message.node,
@@ -104,7 +104,7 @@ def answer_to(
     """Makes an answer to a waiting call, to be signed with `signed_answer`.
 
     Args:
-        payload_sha256: the SHA-256 of the request that the person has seen; compute it from ``call.payload``.
+        payload_sha256: The SHA-256 of the request that the person has seen; compute it from ``call.payload``.
     """
     about = Subject(
         realm=reply.realm,
@@ -120,7 +120,7 @@ def answer_to(
 
 
 def encode_call(call: Call, now: float, *, whole: bool, agreed: Sequence[str] = ()) -> WaitingCall:
-    """A call as it is told of; without `whole` its payload is left out. `agreed`: who has said yes already."""
+    """Encode a call for display. The payload is included only if `whole` is set. `agreed` lists earlier approvers."""
     about = call.about
     return WaitingCall(
         id=about.id,
@@ -140,14 +140,15 @@ def encode_call(call: Call, now: float, *, whole: bool, agreed: Sequence[str] = 
 
 
 def encode_kept(call: Call, answers: Sequence[AnswerRequest], now: float, now_us: int) -> KeptCall:
-    """A call as it is stored. `now`, `now_us`: the time by the machine's clock, and since 1970."""
+    """Encode a call for storage. `now` is the monotonic time, and `now_us` is the same time in microseconds since
+    1970."""
     until_us = now_us + int((call.until_s - now) * 1e6)
     told = encode_call(call, now, whole=True)
     return KeptCall(node=call.about.node, call=told, asked_us=call.asked_us, until_us=until_us, answers=answers)
 
 
 def decode_kept(value: bytes) -> KeptCall | None:
-    """A stored call; None for what is none."""
+    """Decode a stored call, or return None if the data is invalid."""
     try:
         return KeptCall.FromString(value)
     except DecodeError:
@@ -155,7 +156,7 @@ def decode_kept(value: bytes) -> KeptCall | None:
 
 
 def call_of(kept: KeptCall, realm: str, now: float, now_us: int) -> Call:
-    """The call that was stored: see `encode_kept`."""
+    """Restore a call from the result of `encode_kept`."""
     told = kept.call
     about = Subject(
         realm=realm,
@@ -182,7 +183,7 @@ def call_of(kept: KeptCall, realm: str, now: float, now_us: int) -> Call:
 def encode_decided(
     decided: Decided, now_us: int, proof: AnswerRequest | None, earlier: Sequence[AnswerRequest] = ()
 ) -> ApprovalDecided:
-    """The event that tells of a decision. `earlier`: the answers of others who have agreed."""
+    """Encode the event that reports a decision. `earlier` holds the answers of the people who approved before."""
     call, about = decided.call, decided.call.about
     return ApprovalDecided(
         realm=about.realm,

@@ -1,4 +1,4 @@
-"""Keeps the calls that wait for a person, and decides their outcome. Pure.
+"""The state machine of approvals, which tracks pending calls and decides their outcome, and its settings.
 
 ::
 
@@ -7,9 +7,9 @@
             -- Tick, too late -> expired
             -- Gone -----------> withdrawn
 
-Invariants: a call is decided once; an answer counts only for the waiting call that it names in every detail; of two who
-agree, neither key nor name is the same, and each gives another approval; at most `pending` calls wait, and `remembered`
-decided ones are known.
+A call is decided once. An answer counts only for a pending call that it matches in every detail. Two approvers must
+have different keys and names, and must give different approvals. At most `pending` calls wait, and at most `remembered`
+decided calls are remembered.
 """
 
 from __future__ import annotations
@@ -39,15 +39,16 @@ from ._model import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApprovalsConfig:
-    """How long calls wait for a person, and how many.
+    """Timeouts and limits for calls that wait for a person.
 
     Attributes:
-        wait_s: the longest time that a call waits; less if its requester stops waiting before.
-        keep_s: how long the realm's storage keeps a tool's call, and the answer that people gave while nobody waited.
-        pending: calls that may wait at the desk; the requester of one more gets `Busy`.
-        pending_each: how many of them one sender may have.
-        remembered: decided calls that are known when a second answer comes.
-        skew_s: by how much a person's clock may be ahead or behind.
+        wait_s: The longest time that a call waits. The wait ends earlier if the requester stops waiting.
+        keep_s: How long the realm's storage keeps a tool call, and an answer that arrived while no requester was
+            waiting.
+        pending: The maximum number of pending calls. A further requester gets `Busy`.
+        pending_each: The maximum number of pending calls from one sender.
+        remembered: The number of decided calls that are remembered, to recognize a second answer.
+        skew_s: Seconds by which a person's clock may be ahead or behind.
     """
 
     wait_s: float = 300.0
@@ -71,40 +72,36 @@ class ApprovalsConfig:
 
 
 class PendingApprovals:
-    """The calls of one desk.
-
-    Args:
-        config: the settings.
-    """
+    """The pending and recently decided calls of one `Approvals` agent."""
 
     def __init__(self, config: ApprovalsConfig | None = None) -> None:
         self._config = config or ApprovalsConfig()
         self._pending: dict[str, Call] = {}
         self._of_sender: Counter[str] = Counter()
         self._decided: OrderedDict[str, Decided] = OrderedDict()
-        self._agreed: dict[str, list[Answered]] = {}  # by call: those who wait for another's yes
+        self._agreed: dict[str, list[Answered]] = {}  # Approvals that wait for a second person, by call id.
 
     def __len__(self) -> int:
         return len(self._pending)
 
     def __iter__(self) -> Iterator[Call]:
-        """The calls that wait, the oldest first."""
+        """Iterate over the pending calls, oldest first."""
         return iter(tuple(self._pending.values()))
 
     def get(self, id: str) -> Call | None:  # noqa: A002 - as everywhere here
-        """The call that waits under that number."""
+        """Return the pending call with this id."""
         return self._pending.get(id)
 
     def agreed(self, id: str) -> tuple[str, ...]:  # noqa: A002
-        """Those who have said yes to a call that waits for another one's yes, too."""
+        """Return the people who have approved a call that still needs a second approval."""
         return tuple(yes.by for yes in self._agreed.get(id, ()))
 
     def next_deadline(self) -> float | None:
-        """When a call will have waited too long; None while none waits."""
+        """Return the time at which the next call expires, or None if no call is pending."""
         return min((call.until_s for call in self._pending.values()), default=None)
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Takes an event at a time, in seconds of any monotonic clock; returns the effects."""
+        """Apply an event and return its effects. `now` is in seconds of a monotonic clock."""
         if isinstance(event, Asked):
             return self._asked(event.call, now)
         if isinstance(event, Answered):
@@ -131,7 +128,7 @@ class PendingApprovals:
         self._pending[call.about.id] = call
         self._of_sender[call.sender] += 1
         if call.until_s <= now:
-            return [self._decide(call, Outcome.EXPIRED, "its requester waits no longer")]
+            return [self._decide(call, Outcome.EXPIRED, "its requester has stopped waiting")]
         return []
 
     def _answered(self, event: Answered, now: float) -> Effect:
@@ -142,16 +139,16 @@ class PendingApprovals:
             if before is None:
                 return Refusal(Why.UNKNOWN, f"no call {about.id} waits here")
             if before.outcome is Outcome.EXPIRED:
-                return Refusal(Why.LATE, f"call {about.id}: too late, its time was over")
+                return Refusal(Why.LATE, f"call {about.id}: too late, the call had expired")
             who = f" by {before.by}" if before.by else ""
             return Refusal(Why.DECIDED, f"call {about.id} was {before.outcome.value} before{who}")
         if wrong := _differences(about, call.about):
             return Refusal(Why.MISMATCH, f"call {about.id}: this was signed for another {', '.join(wrong)}")
-        if call.until_s <= now:  # told at the next tick
-            return Refusal(Why.LATE, f"call {about.id}: too late, its time is over")
+        if call.until_s <= now:  # The next tick reports the expiry.
+            return Refusal(Why.LATE, f"call {about.id}: too late, the call has expired")
         skew_us = self._config.skew_s * 1e6
         if not call.asked_us - skew_us <= answer.at_us <= event.now_us + skew_us:
-            text = f"call {about.id}: signed before it was asked, or in the future: set the clock right"
+            text = f"call {about.id}: signed before it was asked, or in the future. Check your clock."
             return Refusal(Why.CLOCK, text)
         if not answer.approved:
             return self._decide(call, Outcome.REFUSED, answer.reason, event.by)
@@ -160,7 +157,7 @@ class PendingApprovals:
         return self._decide(call, Outcome.APPROVED, answer.reason, event.by)
 
     def _agree(self, call: Call, event: Answered) -> Effect:
-        """One of two people says yes."""
+        """Handle an approval of a call that needs two people."""
         before = self._agreed.setdefault(call.about.id, [])
         if any(yes.by == event.by or yes.key == event.key for yes in before):
             return Refusal(Why.DECIDED, f"call {call.about.id}: {event.by} has agreed before, and another person must")
@@ -185,5 +182,5 @@ class PendingApprovals:
 
 
 def _differences(one: Subject, other: Subject) -> list[str]:
-    """The particulars in which they differ, by name."""
+    """Return the names of the fields that differ."""
     return [field.name for field in fields(one) if getattr(one, field.name) != getattr(other, field.name)]

@@ -1,4 +1,4 @@
-"""The desk's events and effects: frozen values."""
+"""The immutable values, events and effects of the approval state machine."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from enum import Enum
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subject:
-    """Which call an answer is about: all of it is signed.
+    """Identifies the call that an answer refers to. All fields are signed.
 
     Attributes:
-        realm, node: of the desk where the call waits.
-        id: the desk's random number for the call.
-        approval: what is to be approved.
-        agent, behavior: whose call it is.
+        realm, node: The realm and node on which the call waits.
+        id: The random id that the `Approvals` agent gave the call.
+        approval: What is to be approved.
+        agent, behavior: The target of the call.
         message_id: ``sender:epoch:sequence``; empty for a foreign client's call.
-        payload_sha256: of the request's bytes.
+        payload_sha256: The hash of the request's bytes.
     """
 
     realm: str
@@ -34,10 +34,10 @@ class Answer:
     """A person's answer.
 
     Attributes:
-        about: the call.
-        approved: whether the person says yes.
-        reason: the person's words, may be empty.
-        at_us: when, microseconds since 1970 by the person's clock.
+        about: The call.
+        approved: Whether the person approves.
+        reason: The person's explanation, which may be empty.
+        at_us: The time of the answer by the person's clock, in microseconds since 1970.
     """
 
     about: Subject
@@ -48,16 +48,16 @@ class Answer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Call:
-    """A call that waits.
+    """A call that waits for approval.
 
     Attributes:
-        about: which.
-        sender: the requester; empty for a foreign client.
-        type: the request's full protobuf name.
-        payload: its bytes.
-        asked_us: when it came, microseconds since 1970.
-        until_s: when it has waited too long, by the machine's clock.
-        origin, causes: for whom the work is done, and the messages that led here: see `agentbus.approvals.Question`.
+        about: The fields that identify the call.
+        sender: The requester; empty for a foreign client.
+        type: The request's full protobuf name.
+        payload: The request's bytes.
+        asked_us: The arrival time, in microseconds since 1970.
+        until_s: The deadline, on the monotonic clock.
+        origin, causes: For whom the work is done, and the messages that led here: see `agentbus.approvals.Question`.
     """
 
     about: Subject
@@ -80,7 +80,7 @@ class Outcome(Enum):
 
 
 class Why(Enum):
-    """Why something does not count."""
+    """The reason for refusing an event."""
 
     FULL = "too many calls wait"
     UNKNOWN = "no such call waits"
@@ -95,20 +95,20 @@ class Why(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A call has come that needs an approval."""
+    """A call that needs an approval has arrived."""
 
     call: Call
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answered:
-    """A person has answered. That this person may approve has been checked.
+    """A person has answered, and the person's authority to approve has been verified.
 
     Attributes:
-        by: the person, for people to read.
-        now_us: microseconds since 1970 by the desk's clock.
-        key: the person's public key.
-        names: those of the approval's names that this person may approve.
+        by: The person's readable name.
+        now_us: Microseconds since 1970 by this node's clock.
+        key: The person's public key.
+        names: The names in the approval that this person may approve.
     """
 
     answer: Answer
@@ -120,7 +120,7 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class AskedAgain:
-    """The requester of a waiting call has asked once more, and waits until then."""
+    """The requester of a pending call has asked again, and now waits until `until_s`."""
 
     id: str
     until_s: float
@@ -128,7 +128,7 @@ class AskedAgain:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """The call is over: nobody is to decide it any more."""
+    """The call was withdrawn, and can no longer be decided."""
 
     id: str
     why: str = "its agent, or its node, went away"
@@ -147,11 +147,11 @@ Event = Asked | AskedAgain | Answered | Gone | Tick
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decided:
-    """A call waits no longer. Each call has one of these.
+    """A call is no longer pending. Each call produces this effect once.
 
     Attributes:
-        reason: the person's, or why nobody decided.
-        by: the person who decided, or both; empty for nobody.
+        reason: The person's reason, or the reason why nobody decided.
+        by: The one or two people who decided, or empty.
     """
 
     call: Call
@@ -162,7 +162,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Agreed:
-    """A person has said yes to a call that waits for another one's yes, too."""
+    """A person has approved a call that still needs a second approval."""
 
     call: Call
     by: str

@@ -1,10 +1,10 @@
-"""Finds calls again that were asked about before a restart, with what people have answered.
+"""Persist pending approvals, and recover them with their answers after a restart.
 
-An answer that came while nobody waited is kept, and counts for one call: who uses it removes it first, by compare and
-set. It is verified again then, as the storage is not trusted.
+An answer that arrives while no requester is waiting is stored, and counts for one call. The node that uses it first
+removes it by compare-and-set. The answer is verified again, because the storage is not trusted.
 
-A process that starts again may have another node name. So a desk also asks what that of another node has asked, once
-no desk answers there any more. Of several desks that see this, one gets the question, by compare and set.
+A restarted process may have a different node name. An `Approvals` agent therefore also takes over the calls of any node
+whose agent no longer responds. If several agents try this, compare-and-set picks one.
 """
 
 from __future__ import annotations
@@ -27,26 +27,29 @@ from ._requests import facts, is_about
 BUCKET = "checkpoints"
 BUCKET_BYTES = default(256 << 20)
 PLACE = "calls"
-"""The token between the desk's name and the call's digest."""
+"""The token between the agent's name and the call's digest in a key."""
 TIMEOUT_S = 5.0
 ANSWER_S = 2.0
-"""Seconds in which a desk must say that it is there."""
+"""Seconds within which the `Approvals` agent of a live node must respond."""
 NONE = "-"
-"""The number of no call."""
+"""An id that matches no call."""
 Read = Callable[[AnswerRequest, Context], Answered]
 """Verifies an answer. Raises `Unauthorized`."""
 
 
 class ApprovalStore:
-    """The kept calls of one desk.
+    """Stores pending calls and their answers, so that they survive a restart.
+
+    The calls are in the realm's checkpoint bucket, under the name that all `Approvals` agents share, so that an agent
+    on another node also finds them. Stored data is not trusted, and each answer keeps its signature.
 
     Args:
-        ctx: the desk's.
-        keep_s: seconds after which a call is forgotten.
+        ctx: The context of the `Approvals` agent.
+        keep_s: Seconds after which a stored call expires.
 
     Attributes:
-        places: the keys of the calls that wait at the desk now, by their number.
-        lock: held while a kept call is asked about or decided.
+        places: The storage keys of the currently pending calls, by call id.
+        lock: Held while a stored call is submitted or decided.
     """
 
     def __init__(self, ctx: Context, keep_s: float) -> None:
@@ -58,7 +61,8 @@ class ApprovalStore:
         self._bucket: Bucket | None = None
 
     def reserve(self, call: str) -> str:
-        """A key for a call. Of equal calls that wait at the same time, each has its own, until `release`."""
+        """Reserve a storage key for a call until `release`. Equal calls that are pending together get different
+        keys."""
         digest, number = sha256(call.encode("utf-8", "replace")).hexdigest()[:40], 0
         while (place := f"{self._ctx.me}.{PLACE}.{digest}.{number}") in self._taken:
             number += 1
@@ -66,11 +70,11 @@ class ApprovalStore:
         return place
 
     def release(self, place: str) -> None:
-        """Its requester waits no longer."""
+        """Release the key of a call whose requester has stopped waiting."""
         self._taken.discard(place)
 
     async def find(self, place: str) -> tuple[KeptCall, int] | None:
-        """What is kept under a key, and its revision."""
+        """Return the call that is stored under a key, with its revision."""
         try:
             entry = await (await self._opened()).get(place)
         except AgentBusError as error:
@@ -80,7 +84,7 @@ class ApprovalStore:
         return (kept, entry.revision) if entry is not None and kept is not None else None
 
     async def take(self, place: str, revision: int) -> bool:
-        """Removes a call, and returns whether it was still there: of several who take it, one gets True."""
+        """Remove a call, and return whether it was still stored. Only one of several competing callers gets True."""
         try:
             await (await self._opened()).delete(place, revision=revision)
         except Conflict:
@@ -91,11 +95,11 @@ class ApprovalStore:
         return True
 
     async def keep(self, place: str, kept: KeptCall) -> None:
-        """Writes a call. Raises `StorageFailed`, `StorageFull`, `Unauthorized`."""
+        """Store a call. Raises `StorageFailed`, `StorageFull` or `Unauthorized`."""
         await (await self._opened()).put(place, kept.SerializeToString(), ttl_s=self._keep_s)
 
     async def try_to_keep(self, place: str, kept: KeptCall) -> bool:
-        """Writes a call, if the storage lets it: else it is forgotten when its desk stops."""
+        """Store a call, and return whether that succeeded. A call that is not stored is lost when the agent stops."""
         try:
             await self.keep(place, kept)
         except AgentBusError as error:
@@ -104,11 +108,11 @@ class ApprovalStore:
         return True
 
     async def remove(self, place: str) -> None:
-        """Forgets a call. Raises as `keep`."""
+        """Delete a call. Raises the same errors as `keep`."""
         await (await self._opened()).delete(place)
 
     async def claim(self, place: str, kept: KeptCall, revision: int) -> bool:
-        """Writes a call that another desk has kept, and returns whether nobody did so before. Raises as `keep`."""
+        """Take over a call that another node has stored, and return whether this node was first. Raises as `keep`."""
         try:
             await (await self._opened()).update(place, kept.SerializeToString(), revision=revision, ttl_s=self._keep_s)
         except Conflict:
@@ -116,8 +120,8 @@ class ApprovalStore:
         return True
 
     async def all(self) -> list[tuple[str, KeptCall, int]]:
-        """All kept calls, of other nodes too, and their revisions. Raises `StorageFailed` where the realm has kept
-        nothing yet."""
+        """Return the stored calls of all nodes, with their revisions. Raises `StorageFailed` if the bucket is
+        missing."""
         bucket = Bucket(self._ctx.transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=TIMEOUT_S, new_id=str)
         entries = await bucket.entries(f"{self._ctx.me}.{PLACE}.>")
         return [
@@ -134,20 +138,20 @@ class ApprovalStore:
 
     def _warn(self, error: AgentBusError) -> None:
         self._ctx.log.warning(
-            "the storage does not keep a question: it is forgotten if this node stops",
+            "cannot store a pending approval; it will be lost if this node stops",
             error=f"{type(error).__name__}: {said(error)}",
         )
 
 
 class ApprovalRecovery:
-    """The calls of one desk that are kept.
+    """Keeps the pending calls of one `Approvals` agent and the stored calls in step.
 
     Args:
-        ctx: the desk's.
-        docket: the calls that wait at the desk.
-        proofs: of these, by their number: the answers of those who have agreed.
-        read: verifies an answer.
-        shelf: where calls are kept.
+        ctx: The agent's context.
+        docket: The pending calls.
+        proofs: The signed approvals of the pending calls, by call id.
+        read: Verifies an answer.
+        shelf: The store for calls.
     """
 
     def __init__(
@@ -165,8 +169,12 @@ class ApprovalRecovery:
         self._read = read
 
     async def find(self, place: str, question: Question) -> Decided | str | None:
-        """What people have decided of this call, which counts for no other then; or its number, if they are still
-        asked; None if it is new."""
+        """Look for an earlier attempt of this call.
+
+        Returns:
+            The decision, which is then used up, if people have decided. The call's id if it is still pending. None if
+                the call is new.
+        """
         found = await self.shelf.find(place)
         if found is None:
             return None
@@ -182,7 +190,7 @@ class ApprovalRecovery:
         return call.about.id if self._restored(place, kept) else None
 
     async def restore(self) -> None:
-        """Asks people again what this node asked them before it stopped, and other nodes that are gone."""
+        """Resubmit the calls that this node stored before it stopped, and the calls of nodes that are gone."""
         try:
             found = [each for each in await self.shelf.all() if self._is_open(each[1])]
             others = {kept.node for _, kept, _ in found} - {self._ctx.node}
@@ -192,11 +200,11 @@ class ApprovalRecovery:
                     if kept.node in gone:
                         await self._claim(place, kept, revision)
                     self._restored(place, kept)
-        except AgentBusError:  # nothing was ever kept, or the storage is away: the next time will do
+        except AgentBusError:  # Nothing is stored yet, or the storage is down. The next poll tries again.
             return
 
     async def keep(self, place: str, id: str) -> None:  # noqa: A002
-        """Keeps a call that waits, if the storage lets it."""
+        """Store a pending call, if the storage is available."""
         call = self._docket.get(id)
         if call is not None:
             self.shelf.places[id] = place
@@ -204,7 +212,7 @@ class ApprovalRecovery:
                 self.shelf.places.pop(id, None)
 
     async def decide(self, call: Call, answers: Sequence[AnswerRequest], *, waited: bool) -> None:
-        """People have decided. If nobody waits, their answers are kept. Raises `StorageFailed`."""
+        """Remove a decided call, or store its answers if no requester is waiting. Raises `StorageFailed`."""
         place = self.shelf.places.pop(call.about.id, None)
         if place is None:
             return
@@ -213,31 +221,33 @@ class ApprovalRecovery:
         else:
             await self.shelf.keep(place, self._encoded(call, answers))
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     def _is_open(self, kept: KeptCall) -> bool:
-        """Whether people may still answer, and have not decided."""
+        """Return whether a stored call is undecided, has not expired, and is not already pending here."""
         call = self._call(kept)
         if call.until_s <= self._ctx.now() or self._docket.get(call.about.id) is not None:
             return False
         return self._replay(PendingApprovals(), call, kept.answers) is None
 
     async def _desks(self) -> set[str]:
-        """The nodes whose desks answer."""
+        """Return the nodes whose `Approvals` agents respond."""
         replies = await self._ctx.gather(WaitingRequest(id=NONE), WaitingReply, timeout_s=ANSWER_S)
         return {reply.message.node for reply in replies}
 
     async def _claim(self, place: str, kept: KeptCall, revision: int) -> None:
-        """Makes the question of a node that is gone one of this node's, unless another desk was first."""
+        """Take over the call of a node that is gone, unless another node was first."""
         ours = KeptCall()
         ours.CopyFrom(kept)
         ours.node = self._ctx.node
         if await self.shelf.claim(place, ours, revision):
-            self._ctx.log.info("a question goes on here", **facts(self._call(ours)), before=kept.node)
+            self._ctx.log.info(
+                "took over a pending approval from another node", **facts(self._call(ours)), before=kept.node
+            )
             kept.node = ours.node
 
     def _restored(self, place: str, kept: KeptCall) -> bool:
-        """Whether the call waits at this desk, now or already."""
+        """Make a stored call pending here if possible, and return whether it is pending."""
         call = self._call(kept)
         id = call.about.id  # noqa: A001
         if self._docket.get(id) is not None:
@@ -245,20 +255,20 @@ class ApprovalRecovery:
         if kept.node != self._ctx.node or call.until_s <= self._ctx.now():
             return False
         self._replay(self._docket, call, kept.answers)
-        if self._docket.get(id) is None:  # it was decided, or too many wait
+        if self._docket.get(id) is None:  # The call was decided, or too many calls are pending.
             return False
         self._proofs[id] = list(kept.answers)
         self.shelf.places[id] = place
         return True
 
     def _replay(self, docket: PendingApprovals, call: Call, answers: Sequence[AnswerRequest]) -> Decided | None:
-        """Asks a docket, and gives it the answers that still count."""
+        """Submit a call to a state machine, followed by the answers that are still valid."""
         now = self._ctx.now()
         effects = docket.handle(Asked(call), now)
         for request in answers if not effects else ():
             try:
                 effects += docket.handle(_moved(self._read(request, self._ctx), call.about.node), now)
-            except AgentBusError:  # this person may not approve it any more
+            except AgentBusError:  # This person is no longer allowed to approve the call.
                 continue
         return next((effect for effect in effects if isinstance(effect, Decided)), None)
 
@@ -270,5 +280,5 @@ class ApprovalRecovery:
 
 
 def _moved(answered: Answered, node: str) -> Answered:
-    """The answer as one to the desk that has the call now: it was signed for the one that had it then."""
+    """Readdress an answer to the node that has the call now. It was signed for the node that had the call before."""
     return replace(answered, answer=replace(answered.answer, about=replace(answered.answer.about, node=node)))

@@ -1,4 +1,4 @@
-"""What a desk makes of a question, what it tells people of it, and what it answers to the requester."""
+"""Convert between approval requests and calls, list the pending calls, and build the requester's error."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from ._machine import PendingApprovals
 from ._model import Call, Decided, Outcome, Subject
 
 SHOWN_BYTES = 2048
-"""Larger payloads are left out of a list, and shown when their call is asked for by its number."""
+"""Larger payloads are omitted from a list, and are shown only when their call is requested by its id."""
 LIST_BYTES = 512 * 1024
-"""Of one list."""
+"""The maximum size of one list."""
 
 
 def call_for(question: Question, ctx: Context, until_s: float) -> Call:
-    """The call to ask people about, with a number of its own."""
+    """Create the call for a question, with a new id."""
     about = Subject(
         realm=ctx.realm,
         node=ctx.node,
-        id=f"{ctx.epoch ^ ctx.rng.getrandbits(64):016x}",  # no two lives give one twice
+        id=f"{ctx.epoch ^ ctx.rng.getrandbits(64):016x}",  # Ids do not repeat across restarts.
         approval=question.approval,
         agent=question.agent,
         behavior=question.behavior,
@@ -43,14 +43,14 @@ def call_for(question: Question, ctx: Context, until_s: float) -> Call:
 
 
 def is_about(call: Call, question: Question) -> bool:
-    """Whether people who were asked about the call have seen what the question says."""
+    """Return whether the call that people have seen has the same content as the question."""
     about = call.about
     seen = (about.approval, about.agent, about.behavior, call.type, call.payload)
     return seen == (question.approval, question.agent, question.behavior, question.type, question.payload)
 
 
 def waiting(docket: PendingApprovals, id: str, ctx: Context) -> WaitingReply:  # noqa: A002
-    """The waiting calls, without large payloads; or the call of that number, with its payload."""
+    """List the pending calls without large payloads, or return the call with this id and its payload."""
     reply = WaitingReply(realm=ctx.realm, node=ctx.node)
     size = 0
     for call in docket if not id else filter(None, [docket.get(id)]):
@@ -65,7 +65,7 @@ def waiting(docket: PendingApprovals, id: str, ctx: Context) -> WaitingReply:  #
 
 
 def error_of(decided: Decided) -> AgentBusError | None:
-    """The error for the requester; None for a yes."""
+    """Return the error for the requester, or None if the call was approved."""
     about = decided.call.about
     what = f"{about.agent}.{about.behavior} ({about.approval})"
     if decided.outcome is Outcome.APPROVED:
@@ -76,11 +76,11 @@ def error_of(decided: Decided) -> AgentBusError | None:
 
 
 def facts(call: Call) -> dict[str, str]:
-    """What is logged of a call."""
+    """Return the log fields of a call."""
     about = call.about
     return {"id": about.id, "approval": about.approval, "of": f"{about.agent}.{about.behavior}", "sender": call.sender}
 
 
 def enrolled(ctx: Context, node: str) -> bool:
-    """Whether a node has a seat in the realm's voter set; False where there is none."""
+    """Return whether a node has a seat in the realm's voter set. The result is False if there is no voter set."""
     return isinstance(ctx.electorate, Electorate) and ctx.electorate.seat_of(node) is not None

@@ -1,4 +1,4 @@
-"""The agent `Approvals`: one on each node that has calls to approve."""
+"""The `Approvals` agent, which runs on each node that has calls to approve."""
 
 from __future__ import annotations
 
@@ -24,31 +24,33 @@ from ._requests import LIST_BYTES, SHOWN_BYTES, call_for, enrolled, error_of, fa
 from ._signatures import ROLE, Approvers, verified_answer
 
 TICK_S = 0.1
-"""How late it may be noticed that a call has waited too long."""
+"""Seconds between two checks for expired calls."""
 RESTORE_S = 30.0
-"""Seconds between two looks for the questions of nodes that are gone."""
+"""Seconds between two checks for stored calls of nodes that are gone."""
 REVOKED = "its requester was revoked, or its enrolment has expired"
 
 
 class Approvals(Agent):
     """Asks people for their approval, and verifies their signed answers.
 
-    A node whose agents have an ``@rpc(..., approval="payments")`` needs one. Each call waits here until a person who
-    may approve has said yes or no (``agentbus approve``), its requester stops waiting, or `ApprovalsConfig.wait_s` is
-    over. What was decided is published as `ApprovalDecided`, to the topic of the approval's name, before an approved
-    call runs. When the node, or this agent, stops, calls that wait are answered with `Busy`. Those of models' tools are
-    kept in the realm's storage, too: if they are made again, they find the answer that people have given meanwhile.
+    Host one on each node whose agents have an ``@rpc(..., approval="payments")``. A call waits here until an authorized
+    person approves or refuses it (``agentbus approve``), its requester stops waiting, or `ApprovalsConfig.wait_s` has
+    passed. Before an approved call runs, the decision is published as `ApprovalDecided`, with the approval's name as
+    the topic.
+
+    When the node or this agent stops, pending calls fail with `Busy`. The tool calls of language models are also kept
+    in the realm's storage. When such a call is repeated, it finds any answer that people have given meanwhile.
 
     Args:
-        approvers: public NKEYs (``U...``) of people who may approve anything here.
-        issuers: the realm's issuers, to believe enrolments of people: of the role `role`, with the approval among their
-            names. `Identity.issuers` gives the present ones, also when a role has got another signing key.
-        role: of people who approve.
-        config: the settings.
-        durable: `ApprovalDecided` is a durable event, and an approved call runs only when that is stored.
+        approvers: The public NKEYs (``U...``) of people who may approve anything on this node.
+        issuers: The realm's issuers, for verifying people's enrolments. An enrolment must have the role `role`, and
+            list the approval among its names. Pass `Identity.issuers` to follow the rotation of signing keys.
+        role: The role of the people who approve.
+        config: Timeouts and limits.
+        durable: Publish `ApprovalDecided` as a durable event, and run an approved call only after the event is stored.
 
     Raises:
-        ConfigurationError: nobody could approve anything, or a key is none.
+        ConfigurationError: Nobody could approve anything, or a key is not valid.
     """
 
     version = "1.0.0"
@@ -70,15 +72,15 @@ class Approvals(Agent):
         self._settles: dict[str, Settle] = {}
         self._untold: deque[ApprovalDecided] = deque(maxlen=self.config.remembered)
         self._ctx: Context | None = None
-        self._nodes: dict[str, str] = {}  # of calls that wait: the requester's
-        self._proofs: dict[str, list[AnswerRequest]] = {}  # of calls that wait: the answers of those who agreed
+        self._nodes: dict[str, str] = {}  # The requester's node for each pending call.
+        self._proofs: dict[str, list[AnswerRequest]] = {}  # The approvals so far for each pending call.
         self._keeper: ApprovalRecovery | None = None
         self._restoring: asyncio.Task[None] | None = None
 
-    # -- what the node calls ---------------------------------------------------------------------------------------
+    # -- called by the node --------------------------------------------------------------------------------------------
 
     def ask_approval(self, question: Question, settle: Settle) -> Callable[[], None]:
-        """Puts a call before people; see `agentbus.approvals.ApprovalDesk`. Raises `Busy`."""
+        """Submit a call for approval. See `agentbus.approvals.ApprovalDesk`. Raises `Busy`."""
         id = self._ask(question, settle)  # noqa: A001
         return lambda: self._withdraw(id)
 
@@ -105,7 +107,7 @@ class Approvals(Agent):
             error = await answered
         finally:
             keeper.shelf.release(place)
-            if id in keeper.shelf.places:  # people may answer until its time is over, and the next one finds that
+            if id in keeper.shelf.places:  # People can still answer, and a repeated call finds the answer.
                 self._settles.pop(id, None)
             else:
                 self._withdraw(id)
@@ -114,11 +116,11 @@ class Approvals(Agent):
 
     def _opened(self, question: Question) -> tuple[Context, ApprovalRecovery]:
         if self._ctx is None or self._keeper is None:
-            raise Busy(f"{question.agent}.{question.behavior}: the desk for approval {question.approval!r} is closed")
+            raise Busy(f"{question.agent}.{question.behavior}: the Approvals agent for {question.approval!r} is closed")
         return self._ctx, self._keeper
 
     def _ask(self, question: Question, settle: Settle, known: str = "") -> str:
-        """Asks people, who may `know` the call by its number already. Returns the number."""
+        """Submit a call and return its id. `known` is the id of an earlier attempt that is still pending."""
         ctx, _ = self._opened(question)
         now = ctx.now()
         wait_s = self.config.wait_s if question.wait_s is None else min(question.wait_s, self.config.wait_s)
@@ -151,7 +153,7 @@ class Approvals(Agent):
 
     @on_start
     async def open(self, ctx: Context) -> None:
-        """From now on calls may come."""
+        """Start accepting calls, and start recovering stored calls."""
         self._ctx = ctx
         self._keeper = ApprovalRecovery(
             ctx, self._docket, self._proofs, self._read, ApprovalStore(ctx, self.config.keep_s)
@@ -160,7 +162,7 @@ class Approvals(Agent):
 
     @on_stop
     async def close(self, ctx: Context) -> None:
-        """Answers all waiting requesters, and publishes the last decisions. Calls that are kept go on later."""
+        """Answer all waiting requesters, and publish the last decisions. Stored calls can be resumed later."""
         if self._restoring is not None:
             self._restoring.cancel()
         kept = self._keeper.shelf.places if self._keeper is not None else {}
@@ -171,29 +173,29 @@ class Approvals(Agent):
                     self._end(effect, ctx)
         self._ctx = None
         for settle in settles.values():
-            settle(Busy("the desk where it waited for approval has been closed"))
+            settle(Busy("the Approvals agent was closed while the call waited for approval"))
         if self._keeper is not None:
-            async with self._keeper.shelf.lock:  # what is being stored now is stored then
+            async with self._keeper.shelf.lock:  # Wait for a write that is in progress.
                 pass
         await self._tell(ctx)
 
     @every(TICK_S)
     async def look(self, ctx: Context) -> None:
-        """Answers requesters that have waited too long or were revoked, and publishes decisions."""
+        """End the calls that have expired or whose requester was revoked, and publish decisions."""
         for event in (*map(Gone, self._revoked(ctx), repeat(REVOKED)), Tick()):
             for effect in self._docket.handle(event, ctx.now()):
                 if isinstance(effect, Decided):
                     self._end(effect, ctx)
         await self._tell(ctx)
 
-    @rpc(WaitingRequest, WaitingReply, unsigned="allow")  # people ask with a command, which speaks plain protobuf
+    @rpc(WaitingRequest, WaitingReply, unsigned="allow")  # The command line sends plain protobuf.
     async def tell_waiting(self, request: WaitingRequest, ctx: Context) -> WaitingReply:
-        """The waiting calls, without large payloads; or one call with its payload."""
+        """List the pending calls without large payloads, or return one call with its payload."""
         return waiting(self._docket, request.id, ctx)
 
-    @rpc(AnswerRequest, AnswerReply, concurrency=8, mailbox=1024, unsigned="allow")  # it has a signature of its own
+    @rpc(AnswerRequest, AnswerReply, concurrency=8, mailbox=1024, unsigned="allow")  # The answer has its own signature.
     async def take_answer(self, request: AnswerRequest, ctx: Context) -> AnswerReply:
-        """Takes a person's answer. If it does not count, the reply says why."""
+        """Process a person's answer. If the answer is rejected, the reply gives the reason."""
         reply = AnswerReply(node=ctx.node, here=True)
         try:
             answer = verified_answer(request.signed, request.key)
@@ -214,7 +216,7 @@ class Approvals(Agent):
             reply.error, reply.text = type(error).__name__, said(error)
         return reply
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     @staticmethod
     async def _restore(keeper: ApprovalRecovery) -> None:
@@ -226,13 +228,13 @@ class Approvals(Agent):
         return self._approvers.answered(request, ctx.realm, ctx.clock())
 
     def _revoked(self, ctx: Context) -> list[str]:
-        """Calls whose requester's node was enrolled when it asked, and is not any more."""
+        """Return the calls whose requester was enrolled when it asked, and is no longer enrolled."""
         waiting = {call.about.id for call in self._docket}
         self._nodes = {id: node for id, node in self._nodes.items() if id in waiting}  # noqa: A001
         return [id for id, node in self._nodes.items() if not enrolled(ctx, node)]  # noqa: A001
 
     async def _agreed(self, agreed: Agreed, proof: AnswerRequest, ctx: Context) -> None:
-        """The first of two people has said yes."""
+        """Record the first of two approvals."""
         id = agreed.call.about.id  # noqa: A001
         ctx.log.info("approval needs another person", **facts(agreed.call), by=agreed.by)
         self._proofs.setdefault(id, []).append(proof)
@@ -240,7 +242,7 @@ class Approvals(Agent):
             await self._keeper.keep(self._keeper.shelf.places[id], id)
 
     async def _decided(self, decided: Decided, proof: AnswerRequest, ctx: Context) -> None:
-        """A person has decided: the record first, then the call."""
+        """Publish a person's decision, and only then release the call."""
         id = decided.call.about.id  # noqa: A001
         earlier = self._proofs.pop(id, [])
         ctx.log.info("approval decided", **facts(decided.call), outcome=decided.outcome.value, by=decided.by)
@@ -255,13 +257,13 @@ class Approvals(Agent):
         if self._keeper is not None:
             try:
                 await self._keeper.decide(decided.call, [*earlier, proof], waited=id in self._settles)
-            except AgentBusError as error:  # else the answers might count twice
+            except AgentBusError as error:  # Otherwise the answers could count twice.
                 self._settle(decided, error)
                 raise
         self._settle(decided, None)
 
     def _end(self, decided: Decided, ctx: Context) -> None:
-        """Nobody has decided."""
+        """Finish a call that nobody has decided."""
         ctx.log.info("approval ended", **facts(decided.call), outcome=decided.outcome.value, reason=decided.reason)
         self._untold.append(encode_decided(decided, int(ctx.clock() * 1e6), None))
         self._proofs.pop(decided.call.about.id, None)
@@ -280,6 +282,6 @@ class Approvals(Agent):
             try:
                 await ctx.publish(event, topic=event.approval, durable=self._durable)
             except AgentBusError as error:
-                ctx.log.warning("a decision could not be told", id=event.id, error=said(error))
+                ctx.log.warning("a decision could not be published", id=event.id, error=said(error))
                 self._untold.appendleft(event)
                 return

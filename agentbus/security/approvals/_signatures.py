@@ -1,7 +1,7 @@
-"""Signs and verifies answers, and checks which people may approve.
+"""Sign and verify answers, and check which people may approve.
 
-A signed answer is 64 bytes of Ed25519 signature, then the answer. A person may approve if the desk was given their key,
-or if their enrolment is valid, has the right role, and lists the approval among its names.
+A signed answer is a 64-byte Ed25519 signature followed by the encoded answer. A person may approve if `Approvals` was
+given their key, or if their enrolment is valid, has the right role, and lists the approval among its names.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ._model import Answer, Answered
 
 DOMAIN = b"agentbus approval v1\0"
 ROLE = "approver"
-"""The role of people who approve, unless the desk is told of another."""
+"""The default role of people who approve."""
 
 
 def signed_answer(answer: Answer, pair: KeyPair) -> bytes:
@@ -31,7 +31,7 @@ def verified_answer(signed: bytes, key: bytes) -> Answer:
     """Verifies a signed answer, and returns it. Raises `Unauthorized`."""
     body = signed[SIGNATURE_BYTES:]
     if not verified(key, DOMAIN + body, signed[:SIGNATURE_BYTES]):
-        raise Unauthorized("an answer whose signature is not by the key that it comes with")
+        raise Unauthorized("the answer was not signed by the key that it comes with")
     return decode_answer(body)
 
 
@@ -39,20 +39,20 @@ class Approvers:
     """The people who may approve.
 
     Args:
-        keys: public NKEYs that may approve anything here.
-        issuers: the realm's issuers, or what gives the present ones: an identity's, `Identity.issuers`, which follow
-            when a role gets another signing key. An enrolment by the one of `role` may approve what its names say.
-        role: of people who approve.
+        keys: Public NKEYs that may approve anything here.
+        issuers: The realm's issuers, or a function such as `Identity.issuers` that returns the current issuers. A
+            person who is enrolled with `role` may approve the names in their enrolment.
+        role: The role of the people who approve.
 
     Raises:
-        ConfigurationError: nobody could approve anything, or a key is none.
+        ConfigurationError: Nobody could approve anything, or a key is not valid.
     """
 
     def __init__(
         self, keys: Collection[str], issuers: Issuers | Callable[[], Issuers] | None = None, role: str = ROLE
     ) -> None:
         if isinstance(keys, str):
-            raise ConfigurationError("approvers: give a list of public NKEYs, not one text")
+            raise ConfigurationError("approvers: give a list of public NKEYs, not a single string")
         self._keys = frozenset(key_of(key) for key in keys)
         self._issuers = issuers if callable(issuers) else _always(issuers or {})
         self._role = role
@@ -63,7 +63,7 @@ class Approvers:
             )
 
     def answered(self, request: AnswerRequest, realm: str, now_s: float) -> Answered:
-        """A person's answer, verified. Raises `Unauthorized`. `now_s`: seconds since 1970."""
+        """Verify a person's answer at `now_s`, in seconds since 1970. Raises `Unauthorized`."""
         answer = verified_answer(request.signed, request.key)
         by, names = self.names(request.key, request.enrolment, answer.about.approval, realm, now_s)
         return Answered(answer=answer, by=by, now_us=int(now_s * 1e6), key=request.key, names=names)
@@ -71,7 +71,7 @@ class Approvers:
     def names(
         self, key: bytes, enrolment: bytes, approval: str, realm: str, now_s: float
     ) -> tuple[str, frozenset[str]]:
-        """The person's name, and those of the approval's names that this person may approve: see `check`."""
+        """Return the person's name, and the names in the approval that this person may approve. See `check`."""
         person, found, refusal = "", list[str](), Unauthorized(f"{approval!r} names nothing to approve")
         for name in names_of(approval):
             try:
@@ -84,12 +84,12 @@ class Approvers:
         return person, frozenset(found)
 
     def check(self, key: bytes, enrolment: bytes, approval: str, realm: str, now_s: float) -> str:
-        """The person's name, if this person may approve it. Raises `Unauthorized`, which says why not.
+        """Return the person's name if this person may give the approval. Otherwise raise `Unauthorized`.
 
         Args:
-            key: the person's public key, 32 bytes.
-            enrolment: signed, or empty.
-            now_s: seconds since 1970.
+            key: The person's public key, 32 bytes.
+            enrolment: The person's signed enrolment, or empty.
+            now_s: Seconds since 1970.
         """
         if len(key) != KEY_BYTES:
             raise Unauthorized(f"a public key has {KEY_BYTES} bytes, not {len(key)}")
@@ -97,10 +97,10 @@ class Approvers:
         if key in self._keys:
             return public
         if not enrolment:
-            raise Unauthorized(f"{public} is none of the approvers of this desk, and shows no enrolment")
+            raise Unauthorized(f"{public} is not an approver on this node, and shows no enrolment")
         person = verified_enrolment(enrolment, self._issuers(), realm, now_s)
         if person.key != key:
-            raise Unauthorized(f"{public} shows the enrolment of another, {person.node!r}")
+            raise Unauthorized(f"{public} shows the enrolment of another person, {person.node!r}")
         if person.role != self._role:
             raise Unauthorized(f"{person.node!r} is enrolled as {person.role!r}, not as {self._role!r}")
         if not _names(person, approval):
@@ -114,6 +114,5 @@ def _always(issuers: Issuers) -> Callable[[], Issuers]:
 
 
 def _names(person: Enrolment, approval: str) -> bool:
-    """Whether the enrolment lists the approval. The person's own name does not count, as people choose that
-    themselves."""
+    """Return whether the enrolment lists the approval. The person's own name does not count, because they chose it."""
     return any(approval == name or (name.endswith("*") and approval.startswith(name[:-1])) for name in person.names)

@@ -1,4 +1,4 @@
-"""Converts voter sets to protobuf and back, signs and verifies them."""
+"""Convert voter sets to and from protobuf, and sign and verify them."""
 
 from __future__ import annotations
 
@@ -20,15 +20,17 @@ DIGEST_BYTES = 32
 
 
 def digest(signed: bytes) -> bytes:
-    """The hash by which the next set names this one."""
+    """Return the hash by which the next voter set refers to this set."""
     return sha256(signed).digest()
 
 
 def signed_epoch_set(epoch: EpochSet, issuer: KeyPair) -> bytes:
-    """The signed set: 64 bytes of signature, then the set. Raises `Unauthorized` if it names another issuer, or is not
-    valid."""
+    """Return a 64-byte signature followed by the encoded set.
+
+    Raises `Unauthorized` if the set is not valid, or names a different issuer.
+    """
     if issuer.key != epoch.issuer:
-        raise Unauthorized(f"{issuer.public} can't sign what {public_nkey(epoch.issuer)} issues")
+        raise Unauthorized(f"{issuer.public} can't sign a voter set whose issuer is {public_nkey(epoch.issuer)}")
     _check(epoch)
     body = electorate_pb2.EpochSet(
         realm=epoch.realm,
@@ -45,8 +47,7 @@ def signed_epoch_set(epoch: EpochSet, issuer: KeyPair) -> bytes:
 
 
 def issuer_of(signed: bytes) -> bytes:
-    """The issuer's key that a set names; its signature is not verified. Raises `Unauthorized` if the bytes are no
-    set."""
+    """Return the issuer's key that a set names, without verifying it. Raises `Unauthorized` for invalid bytes."""
     try:
         return electorate_pb2.EpochSet.FromString(signed[SIGNATURE_BYTES:]).issuer
     except DecodeError as error:
@@ -54,9 +55,9 @@ def issuer_of(signed: bytes) -> bytes:
 
 
 def verified_epoch_set(signed: bytes, issuer: bytes, realm: str) -> EpochSet:
-    """The set, verified. Raises `Unauthorized` if it is no valid set, not signed by the issuer, or of another realm."""
+    """Verify and decode a set. Raises `Unauthorized` if it is invalid, or has a different issuer or realm."""
     if len(signed) > MAX_BYTES:
-        raise Unauthorized(f"a voter set of {len(signed)} bytes: at most {MAX_BYTES}")
+        raise Unauthorized(f"the voter set has {len(signed)} bytes, but at most {MAX_BYTES} are allowed")
     body = signed[SIGNATURE_BYTES:]
     if not verified(issuer, DOMAIN + body, signed[:SIGNATURE_BYTES]):
         raise Unauthorized("the voter set was not signed by the realm's enroller, or has been altered")
@@ -76,7 +77,9 @@ def verified_epoch_set(signed: bytes, issuer: bytes, realm: str) -> EpochSet:
     )
     _check(epoch)
     if epoch.issuer != issuer:
-        raise Unauthorized(f"the voter set names {public_nkey(epoch.issuer)} as its issuer, and another has signed it")
+        raise Unauthorized(
+            f"the voter set names {public_nkey(epoch.issuer)} as its issuer, but another key has signed it"
+        )
     if epoch.realm != realm:
         raise Unauthorized(f"a voter set of realm {epoch.realm!r}, not of {realm!r}")
     return epoch
@@ -86,13 +89,13 @@ def _check(epoch: EpochSet) -> None:
     seats = epoch.seats
     keys = [seat.key for seat in seats]
     if epoch.number < 1 or len(epoch.issuer) != KEY_BYTES or len(epoch.previous) not in (0, DIGEST_BYTES):
-        raise Unauthorized("not a voter set: a number from 1, an issuer and a digest of 32 bytes")
+        raise Unauthorized("not a voter set: the number must be at least 1, and issuer and digest must have 32 bytes")
     if len(seats) > MAX_SEATS:
-        raise Unauthorized(f"a voter set of {len(seats)} seats: at most {MAX_SEATS}")
+        raise Unauthorized(f"the voter set has {len(seats)} seats, but at most {MAX_SEATS} are allowed")
     if any(len(seat.key) != KEY_BYTES or len(seat.sponsor) not in (0, KEY_BYTES) for seat in seats):
-        raise Unauthorized(f"a voter set's keys have {KEY_BYTES} bytes")
+        raise Unauthorized(f"a voter set's keys must have {KEY_BYTES} bytes")
     if any(former >= later for former, later in pairwise(keys)):
-        raise Unauthorized("a voter set is ordered by key, and no key has two seats")
+        raise Unauthorized("a voter set must be ordered by key, and no key may have two seats")
     if len({seat.node for seat in seats}) != len(seats):
         raise Unauthorized("a node has two seats in the voter set: it has one key, and one vote")
     try:

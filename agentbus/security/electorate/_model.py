@@ -1,4 +1,4 @@
-"""Enrolled identities and voter sets: frozen values."""
+"""The immutable values of enrolled identities and voter sets."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ class Seat:
     """One enrolled identity in a voter set.
 
     Attributes:
-        key: its Ed25519 public key, 32 bytes.
-        node: its node's name.
-        sponsor: its sponsor's key; empty for none.
-        votes: whether it has its one vote.
+        key: Its Ed25519 public key, 32 bytes.
+        node: Its node's name.
+        sponsor: Its sponsor's key; empty for none.
+        votes: Whether it has its one vote.
     """
 
     key: bytes
@@ -31,14 +31,13 @@ class Member:
     """One enrolled identity in the enroller's register.
 
     Attributes:
-        key: its Ed25519 public key, 32 bytes.
-        node: its node's name.
-        role: its role.
-        issued_s, until_s: from when, and until when its enrolment is valid, seconds since 1970.
-        sponsor: its sponsor's key; empty for none.
-        votes_from_s: when it gets its vote, seconds since 1970; None: never.
-        by_hand_s: when it was last enrolled by hand, seconds since 1970. An enrolment that was issued before can't be
-            renewed.
+        key: Its Ed25519 public key, 32 bytes.
+        node: Its node's name.
+        role: Its role.
+        issued_s, until_s: The start and end of the enrolment's validity, in seconds since 1970.
+        sponsor: Its sponsor's key; empty for none.
+        votes_from_s: The time at which the member gets its vote, in seconds since 1970, or None for never.
+        by_hand_s: The time of the last enrolment by hand, in seconds since 1970. Earlier enrolments cannot be renewed.
     """
 
     key: bytes
@@ -51,11 +50,11 @@ class Member:
     by_hand_s: float = 0.0
 
     def votes(self, now_s: float) -> bool:
-        """Whether it has a vote at that time."""
+        """Return whether the member has a vote at this time."""
         return self.votes_from_s is not None and self.votes_from_s <= now_s
 
     def seat(self, now_s: float) -> Seat:
-        """Its seat in a voter set of that time."""
+        """Return the member's seat in a voter set that is issued at this time."""
         return Seat(key=self.key, node=self.node, sponsor=self.sponsor, votes=self.votes(now_s))
 
 
@@ -64,12 +63,12 @@ class EpochSet:
     """A voter set: the enrolled identities of a realm, until the next set.
 
     Attributes:
-        realm: its name.
-        number: from 1; a later set has a higher one.
-        issued_s: seconds since 1970, by the enroller's clock.
-        issuer: the public key that signs the realm's sets, 32 bytes.
-        previous: the SHA-256 of the signed set before it; empty for the first.
-        seats: ordered by key; no key and no node twice.
+        realm: The realm's name.
+        number: The serial number, which starts at 1 and increases.
+        issued_s: Seconds since 1970, by the enroller's clock.
+        issuer: The public key that signs the realm's sets, 32 bytes.
+        previous: The SHA-256 of the previous signed set, or empty for the first set.
+        seats: The seats, ordered by key. No key and no node appears twice.
     """
 
     realm: str

@@ -1,8 +1,8 @@
-"""The enroller's register: the enrolled identities, their votes, and the voter sets that follow. Pure.
+"""The enroller's register of members, from which it issues voter sets. This module does no I/O.
 
-Invariants: a key has one node and a node one key; a probation begins with the admission, and a renewal changes neither
-the probation nor the vote; an expired identity has no seat, and gets it back if it is renewed later, unless another key
-has the name by then; each set that differs from the last has a higher number.
+A key belongs to one node, and a node has one key. Probation starts at admission, and a renewal changes neither the
+probation nor the vote. An expired identity has no seat. A later renewal restores the seat, unless another key has taken
+the name. Each set that differs from the previous set has a higher number.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from ._model import EpochSet, Member
 
 
 class Register:
-    """The register of one realm.
+    """Tracks the enrolled identities of one realm and their votes, and issues voter sets.
 
     Args:
-        realm: its name.
-        issuer: the key pair that signs its sets.
-        last: the set that was issued last, and its bytes.
-        members: the members at that time, as `members` returned them. Other seats of `last` are given up.
-        remembered_s: seconds for which expired members are remembered.
+        realm: The realm's name.
+        issuer: The key pair that signs its sets.
+        last: The set that was issued last, and its bytes.
+        members: The members at that time, as `members` returned them. All other seats of `last` are dropped.
+        remembered_s: Seconds for which expired members are remembered.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Register:
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members, and those that have expired lately and whose name is still free, ordered by key."""
+        """The members, ordered by key, including recently expired members whose name is still free."""
         names = {member.node for member in self._members.values()}
         lapsed = {key: each for key, each in self._lapsed.items() if each.node not in names}
         return tuple(member for _, member in sorted({**lapsed, **self._members}.items()))
@@ -61,21 +61,20 @@ class Register:
         return next((member for member in self._members.values() if member.node == node), None)
 
     def check(self, key: bytes, node: str, now: float) -> None:
-        """Raises `Refused` if that key can't be admitted as that node: another key has the name, the key has another
-        name, or no seat is left."""
+        """Raise `Refused` if another key has this name, this key has another name, or no seat is left."""
         self.expire(now)
         known, holder = self._members.get(key), self.holder(node)
         if known is not None and known.node != node:
-            raise Refused(f"that key is enrolled as node {known.node!r}: one key, one node, one vote")
+            raise Refused(f"that key is enrolled as node {known.node!r}. One key can belong to only one node.")
         if holder is not None and holder.key != key:
             left_s = holder.until_s - now
             until = f", until {left_s:.0f} s from now" if left_s < inf else ""
             raise Refused(f"node {node!r} is enrolled with another key{until}")
         if known is None and len(self._members) >= MAX_SEATS:
-            raise Refused(f"{MAX_SEATS} identities are enrolled: no more")
+            raise Refused(f"{MAX_SEATS} identities are enrolled, which is the maximum")
 
     def admit(self, application: Application, admitted: Admitted, now: float, *, until_s: float = inf) -> None:
-        """Enrolls a key. If it is enrolled already, its sponsor and its vote do not change. Raises as `check`."""
+        """Enroll a key. A key that is already enrolled keeps its sponsor and its vote. Raises as `check`."""
         self.check(application.key, application.node, now)
         known = self._members.get(application.key)
         if known is not None:
@@ -94,9 +93,12 @@ class Register:
     def renew(
         self, key: bytes, node: str, role: str, now: float, *, until_s: float, former: bytes = b"", late: bool = False
     ) -> None:
-        """Renews a node's enrolment. If the key is another than `former`, the former key gives up its seat for good. A
-        node that is not in the register gets a seat without a vote. Raises as `check`, and if the enrolment had ended
-        (`late`) and is not remembered."""
+        """Renew a node's enrolment.
+
+        If `key` differs from `former`, the former key permanently loses its seat. A node that is not in the register
+        gets a seat without a vote. Raises as `check`, and also if the enrolment had expired (`late`) and is not
+        remembered.
+        """
         self.expire(now)
         holder = self.holder(node)
         if holder is not None and holder.key == former != key and key not in self._members:
@@ -109,14 +111,14 @@ class Register:
         self._members[key] = replace(known, key=key, role=role, issued_s=now, until_s=until_s)
 
     def check_proof(self, key: bytes, issued_s: float) -> None:
-        """Raises `Refused` if the key was enrolled by hand after an enrolment of that time, since that may have taken
-        names, jobs or a role from it."""
+        """Raise `Refused` if the key was enrolled by hand after `issued_s`, which may have removed names, jobs or a
+        role."""
         known = self._members.get(key) or self._lapsed.get(key)
         if known is not None and issued_s < known.by_hand_s:
             raise Refused(f"node {known.node!r} was enrolled by hand since then: use the newer identity")
 
     def put(self, member: Member) -> None:
-        """Enrolls a member by hand. The name and the key belong to it from now on."""
+        """Enroll a member by hand, replacing any member with the same name or key."""
         for other in (self._members.get(member.key), self.holder(member.node)):
             if other is not None:
                 self._members.pop(other.key, None)
@@ -142,7 +144,7 @@ class Register:
         self._lapsed = {each.key: each for each in sorted(lapsed, key=lambda each: each.until_s)[-MAX_SEATS:]}
 
     def next_deadline(self) -> float | None:
-        """When the next probation or enrolment ends; None if there is none."""
+        """Return the time at which the next probation or enrolment ends, or None."""
         told = {seat.key for seat in self._last.seats if seat.votes} if self._last else set[bytes]()
         due = [
             member.votes_from_s
@@ -153,10 +155,10 @@ class Register:
         return min(due, default=None)
 
     def issue(self, now_s: float) -> tuple[EpochSet, bytes]:
-        """The current set and its signed bytes. If nothing has changed it is the last one."""
+        """Return the current set and its signed bytes. If nothing has changed, this is the previous set."""
         self.expire(now_s)
         seats = tuple(member.seat(now_s) for _, member in sorted(self._members.items()))
-        if len(seats) > MAX_SEATS:  # of two books, say: better a set without some than none at all
+        if len(seats) > MAX_SEATS:  # This can follow a merge of two registers. A partial set is better than none.
             kept = {seat.key for seat in sorted(seats, key=lambda seat: not seat.votes)[:MAX_SEATS]}
             seats = tuple(seat for seat in seats if seat.key in kept)
         if self._last is None or seats != self._last.seats or self._last.issuer != self._issuer.key:

@@ -1,8 +1,8 @@
-"""A member's view of the electorate: the newest voter set that it knows, and whose votes count by it. Pure.
+"""Verify the chain of voter sets on a member, and count votes by the newest set. This module does no I/O.
 
-Invariants: the number of the set never falls; every accepted set is signed by the realm's enroller; an identity has one
-vote, whatever names or nodes it has; two sets of one number are evidence against the enroller, and the second is not
-accepted.
+The number of the set never decreases, and every accepted set is signed by the realm's enroller. An identity has one
+vote, however many names or nodes it has. Two different sets with the same number are evidence against the enroller, and
+the second set is rejected.
 """
 
 from __future__ import annotations
@@ -18,26 +18,28 @@ MAX_FORKS = 16
 
 
 class Fork(NamedTuple):
-    """Two signed sets that contradict each other: of one number, or with different sets before them. Anybody who knows
-    the enroller's key can verify them."""
+    """Two signed sets that have the same number, or disagree about a predecessor.
+
+    Anybody who knows the enroller's key can verify this evidence.
+    """
 
     one: bytes
     other: bytes
 
 
 class Electorate:
-    """The enrolled identities, by the newest voter set. Implements `agentbus.peers.Electorate`.
+    """The enrolled identities in the newest known voter set. Implements `agentbus.peers.Electorate`.
 
     Args:
-        realm: the realm's name.
-        issuer: the public key that signs the realm's sets, 32 bytes; or a function that returns the keys that may sign
+        realm: The realm's name.
+        issuer: The public key that signs the realm's sets, 32 bytes; or a function that returns the keys that may sign
             now.
-        signed: the set to begin with, as bytes.
+        signed: The initial set, as signed bytes.
 
     Attributes:
-        epoch: the newest set; None before the first.
-        signed: its bytes, with the signature.
-        forks: the evidence of contradicting sets, the oldest 16.
+        epoch: The newest set; None before the first.
+        signed: The newest set's bytes, with the signature.
+        forks: The first 16 pairs of conflicting sets.
 
     Raises:
         Unauthorized: `signed` is not a set of the realm.
@@ -57,10 +59,11 @@ class Electorate:
             self.take(signed)
 
     def take(self, signed: bytes) -> EpochSet:
-        """Accepts a later set. The current one again changes nothing.
+        """Accept a later set. Passing the current set again changes nothing.
 
         Raises:
-            Unauthorized: it is not the enroller's, not later, or forks off; a fork is kept in `forks`.
+            Unauthorized: The set is not from the enroller, is not later, or conflicts with the current set. A conflict
+                is recorded in `forks`.
         """
         if self.epoch is not None and signed == self.signed:
             return self.epoch
@@ -71,7 +74,7 @@ class Electorate:
             if epoch.number < self.epoch.number:
                 raise Unauthorized(f"voter set {epoch.number} is older than {self.epoch.number}, which was seen before")
             if epoch.number == self.epoch.number + 1 and epoch.previous != digest(self.signed):
-                raise self._forked(signed, f"set {epoch.number} follows another {self.epoch.number} than this one")
+                raise self._forked(signed, f"set {epoch.number} follows a different set {self.epoch.number}")
         self.epoch, self.signed = epoch, signed
         self._by_key = {seat.key: seat for seat in epoch.seats}
         self._by_node = {seat.node: seat for seat in epoch.seats}
@@ -86,17 +89,17 @@ class Electorate:
         return self._by_node.get(node)
 
     def votes(self, node: str, key: bytes | None = None) -> bool:
-        """Whether that node has a vote; with a key, whether it has it under that key."""
+        """Return whether a node has a vote. If `key` is given, the node must also have this key."""
         seat = self._by_node.get(node)
         return seat is not None and seat.votes and (key is None or key == seat.key)
 
     @property
     def voters(self) -> int:
-        """How many votes there are."""
+        """The total number of votes."""
         return sum(seat.votes for seat in self._by_key.values())
 
     def count(self, keys: Iterable[bytes]) -> int:
-        """How many votes these keys have together: one each, and none for a key without a seat."""
+        """Count the votes of these keys. Each key has at most one vote, and a key without a seat has none."""
         return sum(seat.votes for key in set(keys) if (seat := self._by_key.get(key)) is not None)
 
     def _verified(self, signed: bytes) -> EpochSet:
@@ -111,4 +114,7 @@ class Electorate:
     def _forked(self, signed: bytes, why: str) -> Unauthorized:
         if len(self.forks) < MAX_FORKS:
             self.forks.append(Fork(self.signed, signed))
-        return Unauthorized(f"the enroller of realm {self._realm!r} has signed {why}: do not trust it; show both")
+        return Unauthorized(
+            f"the enroller of realm {self._realm!r} has signed {why}. "
+            "Do not trust the enroller, and keep both sets as evidence."
+        )

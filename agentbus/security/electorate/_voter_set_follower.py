@@ -1,4 +1,4 @@
-"""Keeps a member's electorate up to date, by the stream to which the realm's enroller publishes its voter sets.
+"""Keep a member's electorate up to date by following the stream of voter sets that the enroller publishes.
 
 A member that starts late, or has missed some, gets the newest set. A set without the enroller's signature is logged and
 ignored.
@@ -15,7 +15,7 @@ from ...transports._interface import Consumption, StoredMessage, Transport
 from ._voter_set_chain import Electorate
 
 RETRY_S = 2.0
-"""Seconds until it is tried again: no enroller may have made the stream yet."""
+"""Seconds between two attempts to follow the stream, which no enroller may have created yet."""
 
 
 def epochs_stream(realm: str) -> str:
@@ -24,17 +24,17 @@ def epochs_stream(realm: str) -> str:
 
 
 def epochs_subject(realm: str) -> str:
-    """Where the enroller stores it."""
+    """The subject on which the enroller stores the newest voter set."""
     return f"{realm}.epochs.set"
 
 
 class VoterSetFollower:
-    """One node's.
+    """A background task that passes each published voter set to a node's `Electorate`.
 
     Args:
-        electorate: the electorate to keep up to date.
-        realm: its name.
-        node: the node's name, for the log.
+        electorate: The electorate to keep up to date.
+        realm: The realm's name.
+        node: The node's name, for the log.
     """
 
     def __init__(self, electorate: Electorate, realm: str, node: str) -> None:
@@ -46,32 +46,30 @@ class VoterSetFollower:
         self._log = get_logger("agentbus.electorate", realm=realm, node=node)
 
     def begin(self, transport: Transport) -> None:
-        """Begins."""
         if self._task is None:
             name = f"{self._node}: electorate"
             self._task = asyncio.get_running_loop().create_task(self._run(transport), name=name)
 
     async def end(self) -> None:
-        """Ends."""
         task, self._task = self._task, None
         while task is not None and not task.done():
-            task.cancel()  # more than once: on Python 3.11 `asyncio.wait_for`, in nats-py, can swallow a cancellation
+            task.cancel()  # Repeat, because `asyncio.wait_for` in nats-py can swallow a cancellation on Python 3.11.
             await asyncio.wait((task,), timeout=0.05)
         running, self._running = self._running, None
         if running is not None:
             running.stop()
 
     def take(self, signed: bytes) -> None:
-        """A set that has come, by the stream or with a grant."""
+        """Accept a set from the stream or from a grant, and log the reason if it is rejected."""
         forks = len(self._electorate.forks)
         try:
             if signed:
                 self._electorate.take(signed)
         except Unauthorized as error:
             if len(self._electorate.forks) > forks:
-                self._log.error("the enroller has signed two voter sets that exclude each other", why=str(error))
+                self._log.error("the enroller has signed two conflicting voter sets", why=str(error))
             else:
-                self._log.info("a voter set was not taken", why=str(error))
+                self._log.info("a voter set was rejected", why=str(error))
 
     async def _run(self, transport: Transport) -> None:
         stream, subject = epochs_stream(self._realm), epochs_subject(self._realm)

@@ -1,4 +1,4 @@
-"""Converts enrolment requests and their answers to protobuf and back. Nothing else reads their wire code."""
+"""Convert enrolment requests and grants to and from protobuf. No other module uses their generated code."""
 
 from __future__ import annotations
 
@@ -44,7 +44,6 @@ MAX_BYTES = 16384
 
 
 def encode_wish(wish: Wish) -> bytes:
-    """The wish, as it travels."""
     wanted = wish.wanted
     return EnrolmentWish(
         key=wanted.key,
@@ -60,7 +59,7 @@ def encode_wish(wish: Wish) -> bytes:
 
 
 def application_of(body: bytes) -> bytes:
-    """The part of a wish that proofs are about, without its times and its nonce. Raises `DecodeError`."""
+    """Return the part of a wish that proofs refer to, which excludes the times and the nonce. Raises `DecodeError`."""
     told = EnrolmentWish.FromString(body)
     for name in ("asked_s", "valid_s", "nonce"):
         told.ClearField(name)
@@ -68,12 +67,11 @@ def application_of(body: bytes) -> bytes:
 
 
 def encode_application(wanted: Wanted, realm: str) -> bytes:
-    """The application for that."""
     return application_of(encode_wish(Wish(wanted=wanted, realm=realm, asked_s=0, valid_s=0, nonce=b"")))
 
 
 def decode_application(application: bytes) -> tuple[Wanted, str]:
-    """The wanted enrolment and the realm in an application. Raises `Unauthorized` if the bytes are no application."""
+    """Return the requested enrolment and the realm of an application. Raises `Unauthorized` for invalid bytes."""
     try:
         told = EnrolmentWish.FromString(application)
         if len(told.key) != KEY_BYTES or application_of(application) != application:
@@ -90,7 +88,6 @@ def signed_part(body: bytes, proof: bytes) -> bytes:
 
 
 def encode_proofs(proofs: Proofs) -> bytes:
-    """A newcomer's proofs, as they travel."""
     return EnrolmentProofs(
         join=proofs.join,
         vouchers=[
@@ -114,7 +111,7 @@ def _decode_proofs(proof: bytes) -> Proofs:
 def encode_request(
     wish: Wish, pair: KeyPair, admission: str, proof: bytes, former: KeyPair | None = None
 ) -> EnrolmentRequest:
-    """The request, signed by its key, and by the former key if that is replaced."""
+    """Encode a request, signed by its key, and also by the former key if the key is being replaced."""
     body = encode_wish(wish)
     signed = signed_part(body, proof)
     return EnrolmentRequest(
@@ -127,18 +124,18 @@ def encode_request(
 
 
 def decode_request(message: EnrolmentRequest) -> Request:
-    """The request; nothing of it is verified. Raises `Unauthorized` if the bytes are no request."""
+    """Decode a request without verifying it. Raises `Unauthorized` for invalid bytes."""
     if len(message.wish) + len(message.proof) > MAX_BYTES:
-        raise Unauthorized(f"a request to be enrolled has {MAX_BYTES} bytes at most")
+        raise Unauthorized(f"an enrolment request may have {MAX_BYTES} bytes at most")
     try:
         told = EnrolmentWish.FromString(message.wish)
         if len(told.key) != KEY_BYTES or len(told.nonce) != NONCE_BYTES:
-            raise Unauthorized("not a request to be enrolled: its key or its nonce is of another length")
+            raise Unauthorized("not an enrolment request: its key or its nonce has the wrong length")
         wanted = Wanted(key=told.key, node=told.node, role=told.role, names=tuple(told.names), jobs=tuple(told.jobs))
         application = application_of(message.wish)
         proofs = _decode_proofs(message.proof) if message.admission == NEWCOMER else Proofs()
     except (DecodeError, ConfigurationError) as error:
-        raise Unauthorized(f"not a request to be enrolled: {error}") from None
+        raise Unauthorized(f"not an enrolment request: {error}") from None
     wish = Wish(wanted=wanted, realm=told.realm, asked_s=told.asked_s, valid_s=told.valid_s, nonce=told.nonce)
     return Request(
         wish=wish,
@@ -155,9 +152,11 @@ def decode_request(message: EnrolmentRequest) -> Request:
 def encode_grant(
     issued: IssuedCredentials, realm: RealmFile, account_jwt: str, wish: bytes, issuer: KeyPair, epoch_set: bytes = b""
 ) -> EnrolmentGrant:
-    """The answer to a wish, with all that was issued. It includes the account's JWT, in which the operator names the
-    keys that may issue. The issuing key signs all of it, also the servers' addresses and their authority. A voter set
-    has its own signature."""
+    """Encode the reply to a wish, with everything that was issued.
+
+    It includes the account's JWT, in which the operator lists the keys that may issue. The issuer's signature also
+    covers the servers' addresses and their certificate authority. The voter set has its own signature.
+    """
     told = {**realm.as_json(), "account_jwt": account_jwt, "reentry": told_reentry(issued.reentry)}
     grant = EnrolmentGrant(jwt=issued.jwt, enrolment=issued.enrolment, realm=json.dumps(told), epoch_set=epoch_set)
     grant.signature = issuer.sign(_granted(wish, grant))
@@ -165,30 +164,28 @@ def encode_grant(
 
 
 def check_grant(message: EnrolmentGrant, wish: bytes, issuer: bytes) -> None:
-    """Raises `Unauthorized` when that key has not signed the grant, for this wish."""
+    """Raise `Unauthorized` unless `issuer` has signed the grant for this wish."""
     if not verified(issuer, _granted(wish, message), message.signature):
         raise Unauthorized("the answer was not signed by an enroller for this request, or has been altered")
 
 
 def _granted(wish: bytes, grant: EnrolmentGrant) -> bytes:
-    """The signed bytes of a grant."""
     parts = (wish, grant.jwt.encode(), grant.enrolment, grant.realm.encode())
     return GRANT + sha256(b"".join(len(part).to_bytes(4, "big") + part for part in parts)).digest()
 
 
 def encode_puzzle(puzzle: Challenge) -> EnrolmentGrant:
-    """The answer with a puzzle that must be solved first."""
     return EnrolmentGrant(puzzle=EnrolmentPuzzle(challenge=puzzle.nonce, bits=puzzle.bits))
 
 
 def decode_puzzle(message: EnrolmentGrant) -> Challenge | None:
-    """The puzzle in an answer; None if there is none."""
+    """Return the puzzle in a reply, or None."""
     told = message.puzzle
     return Challenge(told.challenge, told.bits) if message.HasField("puzzle") else None
 
 
 def decode_grant(message: EnrolmentGrant) -> tuple[IssuedCredentials, RealmFile, str]:
-    """The issued credentials, the realm, and its account's JWT; nothing of it is verified. Raises `Unauthorized`."""
+    """Return the unverified credentials, realm and account JWT of a grant. Raises `Unauthorized`."""
     try:
         told = json.loads(message.realm)
         realm = RealmFile.of_json(told)
@@ -196,5 +193,5 @@ def decode_grant(message: EnrolmentGrant) -> tuple[IssuedCredentials, RealmFile,
             jwt=message.jwt, enrolment=message.enrolment, reentry=reentry_of(told.get("reentry"))
         )
     except (ValueError, TypeError, ConfigurationError, RecursionError) as error:
-        raise Unauthorized(f"not what an enroller answers: {error}") from None
+        raise Unauthorized(f"not a valid reply of an enroller: {error}") from None
     return issued, realm, str(told.get("account_jwt", ""))

@@ -1,8 +1,8 @@
-"""Decides about enrolment requests. Pure: no clock, no I/O.
+"""Decide on enrolment and renewal requests. This module reads no clock and does no I/O.
 
-Invariants: an identity is issued only to a requester that has just proven that it holds the key; nothing is issued to a
-revoked key; a node's name belongs to one key until its enrolment ends; a token admits one key; a declined request
-changes nothing but a used puzzle.
+An identity is issued only to a requester that has just proven that it holds the key, and never to a revoked key. A
+node's name belongs to one key until the enrolment expires. A token admits one key. A declined request changes nothing,
+except that it can use up a puzzle.
 """
 
 from __future__ import annotations
@@ -46,13 +46,13 @@ MAX_REMEMBERED = 100_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnrolmentTerms:
-    """What newcomers may ask for over the network. By hand, or by a token, more is possible.
+    """Limits on what newcomers may request over the network. Enrolment by hand or by token is not limited.
 
     Attributes:
-        roles: their roles. Never give `operator` or `enroller` here.
-        any_agent: whether they may host agents of any name (``*``), and so hear everything that is sent by name.
-        reserved: names that newcomers and their agents may not have.
-        jobs: sharding jobs that a newcomer may work on.
+        roles: The allowed roles. Never include `operator` or `enroller`.
+        any_agent: Whether they may host agents of any name (``*``), and so receive everything that is sent by name.
+        reserved: Names that newcomers and their agents may not have.
+        jobs: Sharding jobs that a newcomer may work on.
     """
 
     roles: tuple[str, ...] = ("agent", "observer")
@@ -61,24 +61,32 @@ class EnrolmentTerms:
     jobs: frozenset[str] = frozenset()
 
     def check(self, wanted: Wanted) -> None:
-        """Raises `Refused`, which says what may not be asked for."""
+        """Raise `Refused` if the request exceeds these terms."""
         if wanted.role not in self.roles:
-            raise Refused(f"nobody is admitted over the bus as {wanted.role!r}: ask the owner of the realm's folder")
+            raise Refused(
+                f"nobody is admitted over the bus as {wanted.role!r}: ask the realm's operator to enroll this node"
+            )
         if "*" in wanted.names and not self.any_agent:
-            raise Refused("nobody is admitted over the bus for agents of any name: name them, or be enrolled by hand")
+            raise Refused(
+                "nobody is admitted over the bus for agents of any name: "
+                "list the agents, or ask the operator to enroll this node by hand"
+            )
         if taken := self.reserved & {wanted.node, *wanted.names}:
-            raise Refused(f"the name {min(taken)!r} is reserved: take another")
+            raise Refused(f"the name {min(taken)!r} is reserved. Choose another name.")
         if beyond := {*wanted.jobs} - self.jobs:
-            raise Refused(f"nobody is admitted over the bus for job {min(beyond)!r}: be enrolled by hand")
+            raise Refused(
+                f"nobody is admitted over the bus for job {min(beyond)!r}. "
+                "Ask the operator to enroll this node by hand."
+            )
 
 
 def policy_of(demands: AdmissionConfig, join_key: Callable[[], str], secret: bytes) -> Admission:
-    """The policy that a realm's settings ask for. The quota comes last: it counts what it admits.
+    """Build the policy from a realm's settings. The quota comes last, because it counts what it admits.
 
     Args:
-        demands: the settings.
-        join_key: returns the realm's join key, if it is demanded.
-        secret: marks the puzzles of this enroller, until it restarts.
+        demands: The settings.
+        join_key: Returns the realm's join key, if it is demanded.
+        secret: Authenticates this enroller's puzzles until the enroller restarts.
     """
     policies: list[Admission] = []
     if JOIN_KEY in demands.admit:
@@ -96,15 +104,15 @@ def policy_of(demands: AdmissionConfig, join_key: Callable[[], str], secret: byt
 
 
 class RenewalPolicy:
-    """Renews enrolments: for the same node and role, and for no more names or jobs. This is possible until `REENTRY_S`
-    seconds after the end, as there may have been no enroller.
+    """Allows a renewal for the same node and role, with no additional names or jobs.
 
-    A node may change its key. Then the former key signs the request, too.
+    A renewal is possible until `REENTRY_S` seconds after the expiry, because no enroller may have been running. A node
+    may change its key if the former key also signs the request.
 
     Args:
-        issuers: returns the realm's current issuers.
-        realm: its name.
-        revoked: whether an enrolment was revoked, by its public key and its time of issue, seconds since 1970.
+        issuers: Returns the realm's current issuers.
+        realm: The realm's name.
+        revoked: Returns whether an enrolment is revoked, given its public key and time of issue (seconds since 1970).
     """
 
     def __init__(self, issuers: Callable[[], Issuers], realm: str, revoked: Callable[[bytes, int], bool]) -> None:
@@ -113,7 +121,7 @@ class RenewalPolicy:
         self._revoked = revoked
 
     def check(self, request: Request, now_s: float) -> Enrolment:
-        """The present enrolment, if it may be renewed. Raises `Refused` or `Unauthorized`, which says why not."""
+        """Return the current enrolment if it may be renewed. Otherwise raise `Refused` or `Unauthorized`."""
         # Nothing in `told` is proven yet. It only chooses the time for which the signature is checked below.
         told = decode_enrolment(request.proof[SIGNATURE_BYTES:])
         if late := now_s >= told.expires_s:
@@ -125,7 +133,9 @@ class RenewalPolicy:
         held = verified_enrolment(request.proof, self._issuers(), self._realm, at_s)
         wanted = request.wish.wanted
         if (held.node, held.role) != (wanted.node, wanted.role):
-            raise Refused(f"node {held.node!r} is enrolled as {held.role!r}, and is not enrolled anew as anything else")
+            raise Refused(
+                f"node {held.node!r} is enrolled as {held.role!r}, and a renewal cannot change its name or role"
+            )
         if "*" not in held.names and not set(wanted.names) <= set(held.names):
             raise Refused(f"node {held.node!r} asks for names that it was not enrolled for: enroll it by hand")
         if not {*wanted.jobs} <= {*held.jobs}:
@@ -135,19 +145,19 @@ class RenewalPolicy:
         if held.key != wanted.key and not verified(
             held.key, signed_part(request.body, request.proof), request.former_signature
         ):
-            raise Unauthorized(f"node {held.node!r} changes its key: the former one has to sign that")
+            raise Unauthorized(f"node {held.node!r} changes its key, so the former key must also sign the request")
         return held
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RealmSnapshot:
-    """The realm's present state.
+    """The current state of a realm, as a decision needs it.
 
     Attributes:
-        public: the facts that members know.
-        revoked: users, each with the time (seconds since 1970) up to which their enrolments are void; ``*`` is
-            everybody.
-        account_jwt: the account, as its operator has signed it.
+        public: The realm's public data.
+        revoked: Maps each revoked user to the time (seconds since 1970) up to which its enrolments are void. ``*``
+            stands for all users.
+        account_jwt: The account, as the operator has signed it.
     """
 
     public: RealmFile
@@ -160,22 +170,22 @@ class RealmSnapshot:
         return issued_s <= at
 
     def void_for_good(self, key: bytes) -> bool:
-        """Whether a key has been revoked: nothing is issued to it any more."""
+        """Return whether a key has been revoked permanently, so that nothing may be issued to it."""
         return public_nkey(key, Kind.USER) in self.revoked
 
 
 class EnrolmentDecider:
-    """One enroller's decisions.
+    """Checks enrolment requests, applies the admission policy, and issues credentials.
 
     Args:
-        admission: the policy for newcomers.
-        renewal: the rules for renewal.
-        signing: a role's present signing key. Raises `ConfigurationError`.
-        terms: what newcomers may ask for.
-        valid_s: seconds that what it issues is valid, at most.
+        admission: The policy for newcomers.
+        renewal: The rules for renewal.
+        signing: Returns a role's current signing key, or raises `ConfigurationError`.
+        terms: What newcomers may ask for.
+        valid_s: The longest validity that is granted, in seconds.
 
     Attributes:
-        terms: the same, from now on.
+        terms: The current terms, which may be replaced.
     """
 
     def __init__(
@@ -197,39 +207,38 @@ class EnrolmentDecider:
     def decide(
         self, request: Request, standing: RealmSnapshot, register: Register, tokens: dict[bytes, Token], now_s: float
     ) -> IssuedCredentials | Challenge:
-        """The issued credentials, or a puzzle to be solved first.
+        """Return the issued credentials, or a puzzle that the newcomer must solve first.
 
         Args:
-            request: the request.
-            standing: the realm's present state.
-            register: the members; an admitted newcomer is added.
-            tokens: the valid tokens; a used one is marked with its user.
-            now_s: seconds since 1970.
+            request: The request.
+            standing: The realm's current state.
+            register: The members; an admitted newcomer is added.
+            tokens: The valid tokens; a used one is marked with its user.
+            now_s: Seconds since 1970.
 
         Raises:
-            Refused, Unauthorized: which says why nothing is issued. Nothing has changed then.
+            Refused, Unauthorized: The request is declined, and nothing has changed.
         """
         wish, wanted = request.wish, request.wish.wanted
 
-        # Step 1: is this request genuine, meant for this realm, and new? The signature comes first: nothing else in the
-        # request is proven without it.
+        # Step 1: check that the request is genuine, is meant for this realm, and is new. The signature comes first,
+        # because nothing else in the request can be trusted without it.
         if not verified(wanted.key, signed_part(request.body, request.proof), request.signature):
             raise Unauthorized("the requester does not hold the key that it asks for")
         if wish.realm != standing.public.realm:
             raise Refused(f"this is realm {standing.public.realm!r}, not {wish.realm!r}")
         if abs(now_s - wish.asked_s) > SKEW_S:
-            raise Refused(f"asked {now_s - wish.asked_s:.0f} s ago, by its clock: set the clocks")
+            raise Refused(f"the request is {now_s - wish.asked_s:.0f} s old by the enroller's clock. Set the clocks.")
         if standing.void_for_good(wanted.key):
             raise Refused(
-                f"the key of node {wanted.node!r} has been revoked: it needs a new one, and to be let in anew"
+                f"the key of node {wanted.node!r} has been revoked. Create a new key, and enroll the node again."
             )
         if wish.nonce in self._nonces:
-            raise Refused("this request was made before: ask anew")
+            raise Refused("this request was made before. Send a new request.")
         valid_s = min(wish.valid_s or self._valid_s, self._valid_s)
         until_s = int(now_s) + valid_s
 
-        # Step 2: a renewal. No policy decides about it, because the node was admitted before. Its old enrolment is the
-        # proof.
+        # Step 2: handle a renewal. No policy applies, because the old enrolment proves that the node was admitted.
         if request.admission == RENEWAL:
             held = self._renewal.check(request, now_s)
             register.check_proof(held.key, held.issued_s)
@@ -242,7 +251,7 @@ class EnrolmentDecider:
         if request.admission != NEWCOMER:
             raise Refused(f"unknown admission {request.admission!r}: use {NEWCOMER} or {RENEWAL}")
 
-        # Step 3: a newcomer. The register is asked before the policy, because a policy counts those whom it admits.
+        # Step 3: handle a newcomer. Check the register before the policy, because a policy counts its admissions.
         register.check(wanted.key, wanted.node, now_s)
         application = self._application(request, register, now_s)
         decision = self._by_token(request, tokens, now_s) or self._by_policy(application, wanted, now_s)
@@ -260,12 +269,13 @@ class EnrolmentDecider:
 
     def _issue(self, request: Request, standing: RealmSnapshot, now_s: float, valid_s: int) -> IssuedCredentials:
         wanted = request.wish.wanted
-        self._once(request.wish.nonce, now_s)  # only for admitted ones: others could fill the memory
+        # Only admitted requests are remembered, because others could fill the memory.
+        self._once(request.wish.nonce, now_s)
         return issue_with_reentry(wanted, self._signing, standing.public, int(now_s), valid_s)
 
     def _application(self, request: Request, register: Register, now_s: float) -> Application:
-        """The request as policies see it. Identities with a vote and operators may vouch; the first of them that has
-        signed is the sponsor."""
+        """Build the application for the policies. Voters and operators may vouch, and the first signer is the
+        sponsor."""
         wanted, proofs = request.wish.wanted, request.proofs
         members = {
             each.key
@@ -288,7 +298,7 @@ class EnrolmentDecider:
 
     def _by_policy(self, application: Application, wanted: Wanted, now_s: float) -> Admitted | Challenge:
         self.terms.check(wanted)
-        self._signing(wanted.role)  # before anything is counted
+        self._signing(wanted.role)  # Fail on a missing key before a policy counts the newcomer.
         decision = self._admission.decide(application, now_s)
         if isinstance(decision, Declined):
             if decision.puzzle is not None:
@@ -298,14 +308,14 @@ class EnrolmentDecider:
 
     @staticmethod
     def _by_token(request: Request, tokens: Mapping[bytes, Token], now_s: float) -> Admitted | None:
-        """By a token it is as by hand: no quota, no probation. None where none is shown."""
+        """Admit by a one-time token, without quota or probation. Returns None if the request has no token."""
         if request.proofs.token is None:
             return None
         key, signature = request.proofs.token
         token, wanted = tokens.get(key), request.wish.wanted
         used = token is not None and token.used_by not in (b"", wanted.key)
         if token is None or used or not verified(key, TOKEN + request.application, signature):
-            raise Refused("that is no token of this realm, or it has been used: agentbus realm token makes one")
+            raise Refused("this realm does not know the token, or it has been used: agentbus realm token makes one")
         if now_s >= token.until_s:
             raise Refused("the token has expired: agentbus realm token makes another")
         if wanted != Wanted(key=wanted.key, node=token.node, role=token.role, names=token.names, jobs=token.jobs):

@@ -1,4 +1,4 @@
-"""Requests to an enroller: frozen values."""
+"""The immutable values of enrolment requests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ..realm._identity_issuer import Wanted
 
 NONCE_BYTES = 16
 NEWCOMER, RENEWAL = "newcomer", "renewal"
-"""How a request comes."""
+"""The two kinds of request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,10 +18,10 @@ class Wish:
     """A request for an enrolment.
 
     Attributes:
-        wanted: the node, role, agents and jobs that it asks for.
-        realm: the realm's name.
-        asked_s: the time of the request, seconds since 1970, by the requester's clock.
-        valid_s: the validity that it asks for, in seconds; 0: the longest that the enroller gives.
+        wanted: The node, role, agents and jobs that it asks for.
+        realm: The realm's name.
+        asked_s: The time of the request, seconds since 1970, by the requester's clock.
+        valid_s: The validity that it asks for, in seconds; 0: the longest that the enroller gives.
         nonce: 16 random bytes.
     """
 
@@ -37,10 +37,10 @@ class Proofs:
     """A newcomer's proofs, each about its application.
 
     Attributes:
-        join: the proof that it knows the join key, by `join_proof`.
-        vouchers: members' signatures; the first is the sponsor's.
-        solution: a puzzle's solution.
-        token: the public half of a one-time token, and its signature.
+        join: The proof that it knows the join key, by `join_proof`.
+        vouchers: Members' signatures; the first is the sponsor's.
+        solution: A puzzle's solution.
+        token: The public half of a one-time token, and its signature.
     """
 
     join: bytes = field(default=b"", repr=False)
@@ -54,14 +54,14 @@ class Request:
     """A request as it arrived.
 
     Attributes:
-        wish: the decoded wish.
-        body: the bytes of the wish.
-        application: the part of the wish that proofs are about, without times and nonce.
-        signature: by the key that asks, over `codec.signed_part`.
+        wish: The decoded wish.
+        body: The bytes of the wish.
+        application: The part of the wish that proofs are about, without times and nonce.
+        signature: The requester's signature, over `_codec.signed_part`.
         admission: `NEWCOMER` or `RENEWAL`.
-        proof: the proofs as they were signed; for a renewal, the present enrolment.
-        proofs: a newcomer's decoded proofs.
-        former_signature: by the key that is replaced; empty if none is.
+        proof: The proofs as they were signed; for a renewal, the present enrolment.
+        proofs: A newcomer's decoded proofs.
+        former_signature: The signature of the key that is being replaced, or empty.
     """
 
     wish: Wish

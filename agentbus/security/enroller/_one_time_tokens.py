@@ -1,7 +1,7 @@
-"""One-time tokens, and the files for applications and vouchers.
+"""One-time enrolment tokens, and the files for applications and vouchers.
 
-A token is a key. Its user signs the application with it, so the token does not travel. The enroller keeps only the
-public half. Applications and vouchers are not secret.
+A token is a secret key. Its user signs the application with it, so the token itself is never sent. The enroller stores
+only the public key. Applications and vouchers are not secret.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def make_token(
 
 
 def read_token(path: Path) -> tuple[KeyPair, Token]:
-    """A token's key, and the node that it admits. Raises `ConfigurationError`, which does not show the key."""
+    """Return a token's key pair and the enrolment that it grants. Raises `ConfigurationError`, without the key."""
     text = read_secret(path, "agentbus realm token makes one")
     try:
         told = json.loads(text)
@@ -64,7 +64,7 @@ def read_token(path: Path) -> tuple[KeyPair, Token]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplicationFile:
-    """An application, read. Attributes: `body`: its bytes; `wanted`, `realm`: what they ask for."""
+    """A parsed application file. `body` holds its bytes, and `wanted` and `realm` hold what it requests."""
 
     body: bytes
     wanted: Wanted
@@ -120,7 +120,7 @@ def read_voucher(path: Path) -> Voucher:
     except (ConfigurationError, ValueError, KeyError, TypeError):
         found = Voucher(b"", b"", 0)
     if len(found.key) != KEY_BYTES or len(found.signature) != SIGNATURE_BYTES or not 0 <= found.until_s < 1 << 63:
-        raise ConfigurationError(f"{path} holds no member's word: agentbus identity vouch makes one")
+        raise ConfigurationError(f"{path} holds no voucher: agentbus identity vouch makes one")
     return found
 
 

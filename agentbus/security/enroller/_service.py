@@ -1,11 +1,12 @@
-"""The enroller as an agent. It issues identities to admitted newcomers, for an hour unless told otherwise, publishes
-voter sets, and creates the realm's streams. Only the roles enroller and operator may create streams.
+"""The `Enroller` agent, which issues identities, publishes voter sets and creates the realm's streams.
 
-It holds the roles' signing keys and the join key, but no key of the operator or of an account. It signs voter sets with
-the signing key of its own role, which the account's JWT names.
+Identities are valid for an hour by default. Only the roles enroller and operator may create streams. The enroller holds
+the roles' signing keys and the join key, but no key of the operator or of an account. It signs voter sets with the
+signing key of its own role, which the account's JWT lists.
 
-Invariants: a set is in the register's file before anybody gets it, so no number is used twice, whenever the enroller is
-killed; it issues no set before it has seen the realm's newest, and none after it has seen another enroller's.
+A set is written to the registry file before anybody receives it, so no number is used twice even if the enroller is
+killed. The enroller issues no set before it has seen the realm's newest set, or after it has seen a set of another
+enroller.
 """
 
 from __future__ import annotations
@@ -49,21 +50,23 @@ TICK_S = 0.25
 REPAIR_S = 2.0
 """Seconds between two checks whether the newest voter set is still stored."""
 CONTENT_S = 60.0
-"""Seconds between two attempts at the stream of large durable events."""
+"""Seconds between two attempts to create the stream for large durable events."""
 
 
 class Enroller(Agent):
-    """Enrolls nodes in a realm, and publishes who has a vote. Host one in a realm: of two, one issues no voter sets.
+    """Enrolls nodes in a realm, and publishes which nodes have a vote.
+
+    Host one in each realm. If there are two, only one of them issues voter sets.
 
     Args:
-        folder: the realm's ``enroller/``. It is read anew for each request, so that a revocation counts at once.
-        admission: policies for newcomers (`security.admission`), which must all admit. By default those of
-            ``admission.json`` in the folder: the join key, unless told otherwise.
-        terms: what newcomers may ask for; by default not the name of an escrow ledger.
-        valid_s: the longest validity that it grants, in seconds.
-        streams: the limits of the realm's streams; by default with three copies where there are servers enough.
-        bucket_bytes: the size of each bucket and of each escrow ledger.
-        clock: seconds since 1970.
+        folder: The realm's ``enroller/`` folder. It is read for each request, so a revocation takes effect at once.
+        admission: Policies (`security.admission`) that must all admit a newcomer. The default comes from
+            ``admission.json`` in the folder, which normally demands the join key.
+        terms: What newcomers may request. By default, the names of escrow ledgers are reserved.
+        valid_s: The longest validity that is granted, in seconds.
+        streams: The limits of the realm's streams. The default has three replicas if there are enough servers.
+        bucket_bytes: The size of each bucket and of each escrow ledger.
+        clock: Returns seconds since 1970.
     """
 
     version = "1.0.0"
@@ -110,7 +113,8 @@ class Enroller(Agent):
 
     @on_start
     async def make_streams(self, ctx: Context) -> None:
-        """Creates the realm's streams, and watches how full the dead letters are, as no node's role may."""
+        """Create the realm's streams, and monitor the size of the dead-letter stream, which ordinary nodes may not
+        do."""
         await self._ensure_streams(ctx)
         streams = DurableStreams(ctx.transport, Subjects(ctx.realm), self._limits())
         self._watch = StreamMonitor(ctx.transport, streams, ctx.log)
@@ -124,14 +128,14 @@ class Enroller(Agent):
 
     @rpc(EnrolmentRequest, EnrolmentGrant)
     async def enroll(self, request: EnrolmentRequest, ctx: Context) -> EnrolmentGrant:
-        """Issues, or raises `Refused` or `Unauthorized`, and logs either."""
+        """Issue credentials, or raise `Refused` or `Unauthorized`. Both outcomes are logged."""
         standing = self._standing()
         asked = decode_request(request)
         wanted = asked.wish.wanted
         log = ctx.log.bind(asks=wanted.node, role=wanted.role, admission=asked.admission[:32])
         now_s = self._clock()
         try:
-            with open_books(self._folder) as books:  # the operator enrolls by hand, too
+            with open_books(self._folder) as books:  # The operator also writes this file.
                 self._recall(books)
                 register = self._register(books, standing)
                 issued = self._desk.decide(asked, standing, register, books.tokens, now_s)
@@ -150,8 +154,8 @@ class Enroller(Agent):
 
     @every(TICK_S, immediately=True)
     async def look(self, ctx: Context) -> None:
-        """Issues the next voter set after an enrolment by hand, a revocation, an expiry or the end of a probation; and
-        publishes sets that are not published yet."""
+        """Issue and publish a voter set after an enrolment by hand, a revocation, an expiry or the end of a
+        probation."""
         try:
             if not self._publisher.issues:
                 await self._go_on(ctx)
@@ -181,7 +185,7 @@ class Enroller(Agent):
         if not self._has_content:
             await self._ensure_content(ctx)
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     async def _ensure_streams(self, ctx: Context) -> None:
         state = self._state
@@ -191,15 +195,13 @@ class Enroller(Agent):
         await self._ensure_content(ctx)
 
     async def _ensure_content(self, ctx: Context) -> None:
-        self._has_content = False  # as the realm is now
+        self._has_content = False  # The realm's settings may have changed.
         try:
             await ctx.transport.ensure_stream(content_spec(self._state.public.realm, self._limits()))
             self._has_content = True
         except (Unauthorized, StorageFailed) as error:  # everything else works without it
             if not self._told:
-                remedy = (
-                    "agentbus realm push, for a realm that is older than this version; or more room for its streams"
-                )
+                remedy = "run agentbus realm push if an older version created the realm, or give its streams more space"
                 ctx.log.warning(
                     "durable events above the broker's limit can't be stored", error=str(error), remedy=remedy
                 )
@@ -209,8 +211,10 @@ class Enroller(Agent):
         return self._given_limits or StreamLimits(replicas=3 if self._state.servers >= 3 else 1)
 
     async def _go_on(self, ctx: Context) -> None:
-        """Goes on from the newest set that the realm has: it may be newer than the books, which are an older copy then.
-        Raises `StorageFailed`, `NotConnected`: it is not known yet."""
+        """Continue from the realm's newest set, which is newer than the registry file if that file is an old copy.
+
+        Raises `StorageFailed` or `NotConnected` if the newest set cannot be read yet.
+        """
         found = await self._publisher.find(ctx)
         if found is None:
             return
@@ -218,7 +222,8 @@ class Enroller(Agent):
             newest, mine = self._set(found), own_set(books.signed, self._state.public.realm)
             if newest is not None and found != books.signed and (mine is None or newest.number >= mine.number):
                 ctx.log.warning(
-                    "the register is older than the realm's voter set: going on from the set", number=newest.number
+                    "the register is older than the realm's voter set; continuing from the voter set",
+                    number=newest.number,
                 )
                 books.members = with_seats(books.members, newest, self._clock(), self._valid_s)
                 books.signed = found
@@ -229,7 +234,7 @@ class Enroller(Agent):
         """Updates the voter set from the register and the revocations, when something has changed or is due."""
         now_s = self._clock()
         due = self._due is not None and now_s >= self._due
-        seen = self._stamps()  # before they are read: what changes meanwhile is looked at again
+        seen = self._stamps()  # Take the stamps before reading, so that a concurrent change is noticed next time.
         if not self._publisher.issues or (not due and seen == self._seen):
             return
         standing = self._standing()
@@ -239,7 +244,7 @@ class Enroller(Agent):
         self._seen = seen
 
     def _recall(self, books: RegistryFile) -> None:
-        """Reads the quotas' counts from the register's file, as a sponsor may have got another key by hand."""
+        """Read the quota counts from the registry file, because the operator may have changed a sponsor's key."""
         for quota, counted in zip(self._quotas, books.quotas, strict=False):
             quota.recall(counted)
 
@@ -271,7 +276,7 @@ class Enroller(Agent):
         )
 
     def _set(self, signed: bytes) -> EpochSet | None:
-        """A set that an enroller of this realm has signed; None for anything else."""
+        """Return the set if an enroller of this realm has signed it, and otherwise None."""
         public = self._state.public
         try:
             return Electorate(public.realm, lambda: public.keys_of(ROLE), signed).epoch if signed else None
@@ -282,7 +287,7 @@ class Enroller(Agent):
         return [_stamp(self._folder / name) for name in (BOOKS, REALM, ACCOUNT_JWT)]
 
     def _standing(self) -> RealmSnapshot:
-        """The realm's present state, as the operator has signed it. Raises `Refused` if the signature is not valid."""
+        """Read the realm's current state. Raises `Refused` if the operator's signature is not valid."""
         try:
             self._state = read_state(self._folder)
             jwt = read_secret(self._folder / ACCOUNT_JWT, "copy it from the realm's folder").strip()
@@ -293,7 +298,7 @@ class Enroller(Agent):
         if self._follows_terms:  # the operator may have added a ledger
             self._desk.terms = EnrolmentTerms(reserved=frozenset((*RESERVED, *layout.escrows, *layout.former_escrows)))
         if claims["iss"] != public.operator or claims["sub"] != public.account:
-            raise Refused("the enroller's account.jwt is not of its realm's operator")
+            raise Refused("the enroller's account.jwt was not signed by its realm's operator")
         return RealmSnapshot(public=public, revoked=revocations(claims), account_jwt=jwt)
 
     def _issuers(self) -> Issuers:
@@ -307,16 +312,18 @@ class Enroller(Agent):
 
 
 def own_set(signed: bytes, realm: str) -> EpochSet | None:
-    """The set in the books, whatever key has signed it: the numbers go on also when that key is void. None: no set yet.
-    Raises `Refused`: it is none."""
+    """Return the set in the registry file, or None if there is none yet. Raises `Refused` if the set is damaged.
+
+    Any signing key is accepted, so that the numbering continues after a key has been revoked.
+    """
     try:
         return verified_epoch_set(signed, issuer_of(signed), realm) if signed else None
     except Unauthorized as error:
-        raise Refused(f"the enroller's register.json is damaged, put a copy back: {error}") from None
+        raise Refused(f"the enroller's register.json is damaged: {error}. Restore it from a backup.") from None
 
 
 def _stamp(path: Path) -> tuple[int, int]:
-    """A value that changes whenever a file is replaced."""
+    """Return a value that changes whenever the file is replaced."""
     try:
         told = path.stat()
     except OSError:

@@ -1,4 +1,4 @@
-"""The realm's streams and their limits. Pure."""
+"""The specifications of the streams that an enroller creates for its realm."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from ..realm._state import RealmState
 __all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
 
 EPOCHS_BYTES = default(16 << 20)
-"""Bytes for the newest voter set, of a mebibyte at most, and the one that replaces it."""
+"""Space for the newest voter set, which has at most 1 MiB, and for its replacement."""
 
 BUCKET_BYTES = default(256 << 20)
 """Size of a bucket, and of an escrow ledger."""
 
 
 def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BUCKET_BYTES) -> list[StreamSpec]:
-    """The realm's streams: those of durable events, of voter sets, the buckets, and those of the sharding jobs.
+    """Return the streams for durable events, voter sets, buckets and sharding jobs.
 
     Args:
-        state: the realm.
-        limits: of durable events; the copies are those of all.
-        bucket_bytes: of each bucket, and of each escrow ledger, for which the realm says nothing else.
+        state: The realm.
+        limits: The limits for durable events. Their number of replicas applies to all streams.
+        bucket_bytes: The size of each bucket and escrow ledger for which the realm sets no size.
     """
     layout, realm = state.layout, state.public.realm
     made = [log_spec(realm, limits), dead_spec(realm, limits), seen_spec(realm, limits.replicas)]

@@ -1,9 +1,10 @@
-"""Publishes the realm's voter sets, in a stream that holds the newest one.
+"""Publish the realm's voter sets to a stream that holds only the newest set.
 
-Invariants: a set is stored by compare-and-set on the set that this enroller has stored or seen last. An enroller that
-finds another's set there has been replaced, and issues no more. Nobody gets a set before it is stored. Anything without
-an enroller's signature is replaced: a client can have JetStream's answers stored there, by naming the subject as its
-reply subject.
+A set is stored by compare-and-set against the last set that this enroller stored or saw, and nobody receives a set
+before it is stored. An enroller that finds another enroller's set has been replaced, and stops issuing sets.
+
+Data without an enroller's signature is overwritten. A client can cause such data to be stored by using the stream's
+subject as the reply subject of a JetStream request.
 """
 
 from __future__ import annotations
@@ -19,21 +20,21 @@ from ..electorate._model import EpochSet, Member
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 
 STORE_S = 2.0
-"""Seconds that storing a set may take; it is tried again."""
+"""The timeout in seconds for storing a set. A failed attempt is repeated."""
 MAX_TRIED = 4096
-"""Sets that were tried and not acknowledged, and are known again: more than there are in a quarter of an hour."""
+"""The number of unacknowledged sets that are remembered, which is more than 15 minutes can produce."""
 
 
 class VoterSetPublisher:
-    """One enroller's.
+    """Stores one enroller's voter sets, and detects when another enroller has taken over.
 
     Args:
-        realm: its name.
-        genuine: whether an enroller of the realm has signed a set.
+        realm: The realm's name.
+        genuine: Returns whether an enroller of the realm has signed a set.
 
     Attributes:
-        published: the newest set that is stored.
-        issues: whether this enroller may issue sets: it has seen the realm's newest, and nobody has replaced it.
+        published: The newest set that is stored.
+        issues: Whether this enroller may issue sets: it has seen the realm's newest, and nobody has replaced it.
     """
 
     def __init__(self, realm: str, genuine: Callable[[bytes], bool]) -> None:
@@ -47,8 +48,10 @@ class VoterSetPublisher:
         self._lock = asyncio.Lock()
 
     async def find(self, ctx: Context) -> bytes | None:
-        """The realm's newest set, empty for none; None if this enroller was replaced. Raises `StorageFailed`,
-        `NotConnected`."""
+        """Return the realm's newest set, empty bytes if there is none, or None if this enroller has been replaced.
+
+        Raises `StorageFailed` or `NotConnected`.
+        """
         if self._replaced:
             return None
         found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
@@ -56,7 +59,7 @@ class VoterSetPublisher:
         return self.published
 
     async def publish(self, ctx: Context, signed: bytes) -> None:
-        """Stores a set, unless it is stored. A failure is logged; call again then."""
+        """Store a set unless it is already stored. A failure is logged, and the caller should call again later."""
         async with self._lock:
             if not self.issues or not signed or signed == self.published:
                 return
@@ -81,7 +84,7 @@ class VoterSetPublisher:
         async with self._lock:
             if not self.issues or not self.published:
                 return
-            with suppress(AgentBusError):  # the next time, then
+            with suppress(AgentBusError):  # The next call tries again.
                 found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
                 if found is not None and self._genuine(found.body):
                     return
@@ -94,8 +97,7 @@ class VoterSetPublisher:
                 ctx.log.error("the stored voter set had no enroller's signature: it was replaced")
 
     async def _other(self, ctx: Context) -> None:
-        """Another set was stored meanwhile: its own, whose acknowledgement was lost or late, or that of another
-        enroller."""
+        """Handle a conflict. The stored set may be our own, with a lost acknowledgement, or another enroller's."""
         try:
             found = await ctx.transport.last(self._stream, self._subject, timeout_s=STORE_S)
         except AgentBusError:
@@ -108,12 +110,14 @@ class VoterSetPublisher:
             ctx.log.error("the stored voter set has no enroller's signature: it will be replaced")
             return
         self.issues, self._replaced = False, True
-        ctx.log.error("another enroller issues this realm's voter sets: this one issues none any more")
+        ctx.log.error("another enroller issues this realm's voter sets; this enroller has stopped issuing them")
 
 
 def with_seats(members: Iterable[Member], newest: EpochSet, now_s: float, valid_s: float) -> tuple[Member, ...]:
-    """Members as older books know them, and those that only a newer set does: these are taken to be enrolled for
-    `valid_s` from now, with the vote that they have there, or without."""
+    """Add the members that a newer voter set has and an old registry file lacks.
+
+    They count as enrolled for `valid_s` from now, and have a vote if they have one in the set.
+    """
     known = {member.key: member for member in members}
     nodes = {seat.node for seat in newest.seats if seat.key not in known}
     for seat in newest.seats:

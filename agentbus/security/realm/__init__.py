@@ -1,4 +1,4 @@
-"""A realm: its operator's keys, its roles' permissions, and the files for its servers and members."""
+"""Create and administer a realm: its operator's keys, its roles' permissions, and the files for servers and members."""
 
 from __future__ import annotations
 

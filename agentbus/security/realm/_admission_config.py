@@ -4,8 +4,8 @@
 
     {"admit": ["join-key", "quorum:2", "puzzle:20"], "quota": "5/86400:no-vote", "probation_s": 3600}
 
-A newcomer must fulfil all of `admit`. `agentbus realm init` writes the file. You may edit it; the enroller reads it
-when it starts.
+A newcomer must satisfy every rule in `admit`. `agentbus realm init` writes the file. You may edit it; the enroller
+reads it when it starts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from .._credentials import read_secret, write_secret
 DEMANDS = "admission.json"
 JOIN_KEY, QUORUM, PUZZLE = "join-key", "quorum", "puzzle"
 MAX_BITS = 24
-"""A puzzle is good for two minutes, and one of 24 bits takes some 20 s in Python."""
+"""A puzzle is valid for two minutes, and 24 bits take about 20 s in Python."""
 _FORM = re.compile(r"join-key|quorum:[1-9]\d{0,3}|puzzle:[1-9]\d?")
 _QUOTA = re.compile(r"(\d{1,6})/(\d{1,9}(?:\.\d+)?)(:no-vote)?")
 
@@ -40,13 +40,13 @@ class AdmissionConfig:
     """The conditions for newcomers.
 
     Attributes:
-        admit: forms: ``join-key``, ``quorum:K`` (K members sign for it), ``puzzle:BITS`` (a speed bump, no more).
+        admit: The rules, from ``join-key``, ``quorum:K`` (K members must vouch) and ``puzzle:BITS`` (a proof of work).
         quota: ``N/SECONDS``: how many newcomers one sponsor may bring in a period. More are declined; with ``:no-vote``
             they are enrolled without a vote. Empty: no quota.
-        probation_s: seconds without a vote at first.
+        probation_s: Seconds until a newcomer gets its vote.
 
     Raises:
-        ConfigurationError: none of these, or no form at all.
+        ConfigurationError: A value is not valid, or `admit` is empty.
     """
 
     admit: tuple[str, ...] = (JOIN_KEY,)
@@ -58,20 +58,24 @@ class AdmissionConfig:
             if not _FORM.fullmatch(form):
                 raise ConfigurationError(f"{form!r} admits nobody: use join-key, quorum:K or puzzle:BITS")
         if not self.admit or len({form.partition(":")[0] for form in self.admit}) < len(self.admit):
-            raise ConfigurationError("name each form once, and one at least: join-key, quorum:K, puzzle:BITS")
+            raise ConfigurationError(
+                "name at least one admission rule, and each rule only once: join-key, quorum:K, puzzle:BITS"
+            )
         if (self.number(PUZZLE) or 1) > MAX_BITS:
             raise ConfigurationError(f"puzzle: {MAX_BITS} bits at most, or newcomers can't solve it in time")
         if self.quota and (not _QUOTA.fullmatch(self.quota) or self.demanded_quota().period_s <= 0):
-            raise ConfigurationError(f"{self.quota!r} is no quota: use N/SECONDS, or N/SECONDS:no-vote, 5/86400 say")
+            raise ConfigurationError(
+                f"{self.quota!r} is not a quota. Use N/SECONDS or N/SECONDS:no-vote, for example 5/86400."
+            )
         if not 0 <= self.probation_s < float("inf"):
             raise ConfigurationError(f"a probation of {self.probation_s!r} s: use 0 or more")
 
     def number(self, form: str) -> int:
-        """The number behind a form; 0 when the form is not demanded."""
+        """Return the number in a rule such as ``quorum:2``, or 0 if the rule is absent."""
         return next((int(each.partition(":")[2]) for each in self.admit if each.startswith(f"{form}:")), 0)
 
     def demanded_quota(self) -> QuotaConfig:
-        """The quota. Only where there is one."""
+        """Parse `quota`, which must not be empty."""
         found = _QUOTA.fullmatch(self.quota)
         assert found is not None
         return QuotaConfig(int(found[1]), float(found[2]), "no vote" if found[3] else "decline")

@@ -32,7 +32,7 @@ _EARLIER = timedelta(hours=1)
 
 
 def authority(realm: str, now: datetime) -> tuple[str, str]:
-    """A new authority: its certificate and its secret key, PEM."""
+    """Create a certificate authority, and return its certificate and secret key in PEM format."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"agentbus realm {realm}")])
     certificate = (
@@ -49,15 +49,21 @@ def authority(realm: str, now: datetime) -> tuple[str, str]:
 
 
 def server_certificate(ca: str, ca_key: str, hosts: Sequence[str], now: datetime) -> tuple[str, str]:
-    """A new certificate for servers that are reached by these names or addresses, and its secret key, PEM. It serves
-    both ends of the routes between servers. Raises `ConfigurationError`."""
+    """Issue a server certificate for these hosts, and return it with its secret key in PEM format.
+
+    The certificate is also valid for both ends of the routes between servers. Raises `ConfigurationError`.
+    """
     try:
         issuer = x509.load_pem_x509_certificate(ca.encode())
         signing = load_pem_private_key(ca_key.encode(), None)
     except (ValueError, TypeError):
-        raise ConfigurationError("the realm's authority can't be read: it wants a certificate and a key, PEM") from None
+        raise ConfigurationError(
+            "the realm's authority can't be read. It needs a certificate and a key in PEM format."
+        ) from None
     if not isinstance(signing, ec.EllipticCurvePrivateKey):
-        raise ConfigurationError("the realm's authority has another kind of key than agentbus realm init makes")
+        raise ConfigurationError(
+            "the realm's authority does not have an elliptic-curve key, as agentbus realm init creates it"
+        )
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = (
         _dated(x509.CertificateBuilder(), now, SERVER_DAYS)
@@ -121,7 +127,7 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
 
 
 def check_host(host: str) -> str:
-    """The host itself. Raises `ConfigurationError` when it is neither a name nor an address."""
+    """Return `host`, or raise `ConfigurationError` if it is neither a host name nor an IP address."""
     _name(host)
     return host
 

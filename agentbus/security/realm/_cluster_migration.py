@@ -1,8 +1,8 @@
-"""Moves the streams of a single server into a cluster. Without that, the server would delete them when it joins.
+"""Migrate the streams of a single server into a cluster. The server would otherwise delete them when it joins.
 
-Meanwhile both run on this machine, on loopback: the single server on its data, and the cluster's servers on new
-folders. JetStream's own snapshots move each stream, with its numbers, times and consumers. The old data stays beside
-the new, as ``jetstream.before``.
+During the migration, all servers run on this machine on loopback: the single server on its data, and the cluster's
+servers on new folders. JetStream snapshots move each stream with its sequence numbers, times and consumers. The old
+data remains as ``jetstream.before``.
 
 Reference: NATS documentation, "JetStream wire API", snapshot and restore.
 """
@@ -35,7 +35,7 @@ from ._state import read_state
 LOOPBACK = "127.0.0.1"
 CHUNK = 128 * 1024
 READY_S = 60.0
-"""Seconds for the servers to come up, and for a stream to have all its copies."""
+"""Seconds to wait for the servers to start, and for a stream to have all its replicas."""
 ANSWER_S = 30.0
 AGAIN_S = 0.05
 """Seconds after which an unanswered message is sent again."""
@@ -44,16 +44,16 @@ DATA, NEW, BEFORE = "jetstream", "jetstream.new", "jetstream.before"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MigrationPlan:
-    """The data to move.
+    """The servers, folders and credentials of a migration.
 
     Attributes:
-        accounts: the text of an ``accounts.conf`` in which the streams' account takes users, for the server alone and
-            for the cluster.
-        user: the JWT of a user of that account, and its key.
-        names: of the cluster's servers; the first has the data.
-        folders: of the same.
-        realm: the cluster's name.
-        disk_bytes: that each server may use.
+        accounts: Two versions of ``accounts.conf``, for the single server and for the cluster, in which the streams'
+            account accepts users.
+        user: The key pair and JWT of a user of that account.
+        names: The names of the cluster's servers. The first server has the data.
+        folders: The folders of these servers.
+        realm: The cluster's name.
+        disk_bytes: The disk space that each server may use.
     """
 
     accounts: tuple[str, str]
@@ -65,8 +65,10 @@ class MigrationPlan:
 
 
 def put_back(folders: Sequence[Path]) -> None:
-    """Undoes a move that was killed: puts the data back in its place, and removes the rest. Raises `ConfigurationError`
-    if a server may have run on the moved data since."""
+    """Roll back an interrupted migration by restoring the old data and removing the new data.
+
+    Raises `ConfigurationError` if a server may have run on the migrated data since.
+    """
     first = folders[0]
     if (first / BEFORE).exists():
         if (first / DATA).exists():
@@ -85,15 +87,15 @@ async def move_data(move: MigrationPlan) -> list[str]:
     """Fills the cluster's new folders, and puts them in place; returns the names of the streams.
 
     Raises:
-        ServerFailed: a server does not come up; the text holds the end of what it said.
-        StorageFailed: a stream could not be moved. Everything is as it was.
+        ServerFailed: A server did not start. The message holds the end of its output.
+        StorageFailed: A stream could not be moved. Nothing has changed.
     """
     first = move.folders[0]
     put_back(move.folders)
     for folder in move.folders:
         folder.mkdir(mode=0o700, exist_ok=True)
     if not (first / DATA).exists():
-        return []  # it has never run
+        return []  # The server has never run.
     try:
         streams = await _moved(move)
     except BaseException:
@@ -134,14 +136,14 @@ async def _moved(move: MigrationPlan) -> list[str]:
                 break
         for name in names:
             await _move_stream(source, target, name, min(3, len(move.names)))
-        for name in names:  # after all were moved, since the servers copy them meanwhile
+        for name in names:  # Wait only now, because the servers replicate while other streams are moved.
             await _until_copied(target, name)
         return names
 
 
 @asynccontextmanager
 async def _served(move: MigrationPlan, number: int, data: str, more: Mapping[str, Any]) -> AsyncGenerator[str]:
-    """A server of its own on a folder's data; its URL."""
+    """Run a temporary server on a folder's data, and yield its URL."""
     folder, port = move.folders[number], free_port(LOOPBACK, 0)
     settings = {
         "server_name": move.names[number],
@@ -150,7 +152,7 @@ async def _served(move: MigrationPlan, number: int, data: str, more: Mapping[str
         "jetstream": {"store_dir": f"./{data}", "max_file_store": move.disk_bytes},
         **more,
     }
-    # A server alone keeps its data below that folder, in another one.
+    # The single server and the cluster need different accounts.
     text = move.accounts[bool(more)] + "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())
     stem = f"moving-{data}"
     write_secret(folder / f"{stem}.conf", text)
@@ -216,7 +218,7 @@ async def _move_stream(source: NatsTransport, target: NatsTransport, name: str, 
         while True:
             async with asyncio.timeout(ANSWER_S):
                 body, reply, headers = await chunks.get()
-            if "Status" in headers:  # it looks like the end, and is not
+            if "Status" in headers:  # A status has an empty body like the last chunk, but reports a failure.
                 why = f"{headers['Status']} {headers.get('Description', '')}".strip()
                 raise StorageFailed(f"stream {name!r} could not be moved: its server gave up: {why}")
             await _asked(target, to, body)
@@ -225,7 +227,7 @@ async def _move_stream(source: NatsTransport, target: NatsTransport, name: str, 
             if not body:
                 return
     except TimeoutError:
-        raise StorageFailed(f"stream {name!r} could not be moved: its server sends nothing any more") from None
+        raise StorageFailed(f"stream {name!r} could not be moved: its server has stopped sending") from None
     finally:
         listening.unsubscribe()
 
@@ -247,14 +249,18 @@ async def _until_copied(transport: NatsTransport, name: str) -> None:
 async def _asked(
     transport: NatsTransport, subject: str, request: Mapping[str, Any] | bytes, *, timeout_s: float = ANSWER_S
 ) -> dict[str, Any]:
-    """The answer; nothing for an empty one. As long as nobody listens it is sent again: what one server of a cluster
-    has begun to listen to, the others learn a moment later. Raises `StorageFailed`."""
+    """Send a request and return the parsed reply, which may be empty. Raises `StorageFailed`.
+
+    The request is repeated while there are no responders, because a subscription takes a moment to reach the other
+    servers of a cluster.
+    """
     answers: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue()
 
     def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
         answers.put_nowait((body, not body and (headers or {}).get("Status") == NO_RESPONDERS["Status"]))
 
-    inbox = f"{transport.inbox}.move.{secrets.token_hex(8)}"  # its own: no late answer is taken for the next one's
+    # A unique inbox keeps a late reply from being mistaken for the next reply.
+    inbox = f"{transport.inbox}.move.{secrets.token_hex(8)}"
     listening = transport.subscribe(inbox, receive)
     try:
         async with asyncio.timeout(timeout_s):
@@ -268,7 +274,7 @@ async def _asked(
         raise StorageFailed(f"{subject}: no answer within {timeout_s:g} s") from None
     finally:
         listening.unsubscribe()
-    if body.startswith(b"-ERR"):  # of a stream's chunk that could not be kept
+    if body.startswith(b"-ERR"):  # The server could not store a chunk of the stream.
         raise StorageFailed(f"{subject}: {body.decode('utf-8', 'replace')}")
     told: dict[str, Any] = json.loads(body or b"{}")
     if error := told.get("error"):
@@ -280,18 +286,20 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
     """Turns a single server, which must be stopped, into a cluster; returns the names of its streams.
 
     Args:
-        servers: how many; 3, say.
-        hosts, listen: as of `RealmFolder.grow`.
+        servers: The number of servers, usually 3.
+        hosts, listen: As in `RealmFolder.grow`.
 
     Raises:
-        ConfigurationError: it is a cluster already, or its server still runs.
-        ServerFailed, StorageFailed: as `move_data`. The realm is as it was.
+        ConfigurationError: It is a cluster already, or its server still runs.
+        ServerFailed, StorageFailed: As `move_data`. The realm is unchanged.
     """
     if realm.state.servers > 1:
-        raise ConfigurationError(f"the realm has {realm.state.servers} servers: only one alone becomes a cluster")
+        raise ConfigurationError(
+            f"the realm has {realm.state.servers} servers. Only a single server can become a cluster."
+        )
     if not 2 <= servers <= 9:
-        raise ConfigurationError("a cluster has 2 to 9 servers, best 3")
-    realm.check_growth(servers, hosts)  # before anything is moved
+        raise ConfigurationError("a cluster has 2 to 9 servers, and 3 are recommended")
+    realm.check_growth(servers, hosts)  # Fail before any data is moved.
     path = realm.server() / "server.conf"
     text = read_secret(path, "agentbus realm init makes one")
     host, port = listens(text)
@@ -300,7 +308,9 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
     except OSError as error:
         if error.errno == EADDRINUSE:
             where = realm.public.urls[0]
-            raise ConfigurationError(f"a server still runs at {where}: stop it first, its data is moved") from None
+            raise ConfigurationError(
+                f"a server still runs at {where}: stop it first, because its data will be moved"
+            ) from None
     move = MigrationPlan(
         accounts=(
             realm.accounts(realm.account_jwt(now_s), now_s, full=False, connections=-1),

@@ -43,27 +43,27 @@ def create(
     log: str = "",
     admission: AdmissionConfig | None = None,
 ) -> RealmFolder:
-    """Creates a realm.
+    """Create a realm in a folder.
 
     Args:
-        folder: its path, which must not hold a realm yet.
-        layout: its name, and its buckets, jobs and ledgers.
-        now_s: seconds since 1970.
-        hosts: the servers' names or addresses, one each, or one for all. They are in the certificate.
-        port: of the first server; the others have the next ones where they share a host.
-        ports: of each server, in place of `port`.
-        servers: how many; more than 1 form a cluster.
-        listen: the address that servers listen on.
-        limits: of each server.
-        log: the servers' log file, relative to their folder; empty for standard error.
-        admission: the conditions for newcomers; by default the join key.
+        folder: The path, which must not hold a realm yet.
+        layout: The realm's name, buckets, jobs and ledgers.
+        now_s: Seconds since 1970.
+        hosts: The servers' names or addresses, one for each or one for all. They are in the certificate.
+        port: The first server's port. Further servers on the same host use the following ports.
+        ports: A port for each server, instead of `port`.
+        servers: The number of servers. Two or more form a cluster.
+        listen: The address that servers listen on.
+        limits: The limits of each server.
+        log: The servers' log file, relative to their folder; empty for standard error.
+        admission: The conditions for newcomers; by default the join key.
 
     Raises:
-        ConfigurationError: there is a realm already, or a value is not valid.
+        ConfigurationError: There is a realm already, or a value is not valid.
     """
     folder = Path(folder)
     if (folder / REALM).exists():
-        raise ConfigurationError(f"{folder} holds a realm already: it is not overwritten")
+        raise ConfigurationError(f"{folder} holds a realm already, which is not overwritten. Choose another folder.")
     if not 1 <= servers <= 9:
         raise ConfigurationError("a realm has 1 to 9 servers")
     each = hosts_of_servers(hosts, servers)
@@ -112,7 +112,7 @@ def create(
 
 
 def _keys(folder: Path, realm: str, hosts: Sequence[str], now_s: int) -> str:
-    """Makes all keys and certificates; returns the authority's certificate."""
+    """Create all keys and certificates, and return the authority's certificate."""
     offline = folder / "offline"
     write_secret(offline / "README", _README)
     KeyPair.create(Kind.OPERATOR).save(offline / "operator.nk")
@@ -132,7 +132,7 @@ def _keys(folder: Path, realm: str, hosts: Sequence[str], now_s: int) -> str:
 
 
 def _identities(realm: RealmFolder, now_s: int) -> None:
-    """Makes the enroller's identity, and the one that may only ask for an enrolment."""
+    """Create the identities of the enroller and of the joiner."""
     for role, path, names in (("joiner", realm.joiner, ()), ("enroller", realm.enroller / ENROLLER, ("enroller",))):
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=role, role=role, names=names)

@@ -1,15 +1,16 @@
-"""The operator's folder of a realm: `create` makes it, `RealmFolder` reads and changes it.
+"""Read and change the operator's folder of a realm. `_creation` creates the folder.
 
 ::
 
-    realm.json            what the realm is: nothing secret
-    offline/              the keys of operator, accounts and authority: for the operator's acts only
-    servers/              what its nats-servers need: accounts.conf, tls/, and a folder for each server
-    enroller/             what an enroller needs: a signing key a role, the join key, what it demands, and its books
-    joiner.id             the identity that may ask to be enrolled, and nothing else
+    realm.json            the realm's state, which holds no secrets
+    offline/              the keys of the operator, the accounts and the certificate authority
+    servers/              the files for nats-server: accounts.conf, tls/, and a folder for each server
+    enroller/             the enroller's files: a signing key for each role, the join key, admission rules, registry
+    joiner.id             an identity that may only ask for an enrolment
 
-Invariants: secrets are files of mode 0600 in folders of mode 0700; no server configuration holds a key; each change
-derives ``accounts.conf`` and ``account.jwt`` anew from ``realm.json`` and the keys in ``offline/``.
+Secrets are files of mode 0600 in folders of mode 0700, and no server configuration holds a key. Only the operator's
+commands need ``offline/``. Each change derives ``accounts.conf`` and ``account.jwt`` again from ``realm.json`` and the
+offline keys.
 """
 
 from __future__ import annotations
@@ -51,11 +52,14 @@ LOCK_S = 30.0
 
 
 class RealmFolder:
-    """A realm's folder. Raises `ConfigurationError` if there is none.
+    """The operator's folder of a realm, with methods to enroll, revoke, rotate keys and reconfigure servers.
 
     Attributes:
-        folder: its path.
-        state: the contents of ``realm.json``.
+        folder: The folder's path.
+        state: The contents of ``realm.json``.
+
+    Raises:
+        ConfigurationError: The folder holds no realm.
     """
 
     def __init__(self, folder: Path | str) -> None:
@@ -65,7 +69,7 @@ class RealmFolder:
 
     @property
     def public(self) -> RealmFile:
-        """The facts that members know."""
+        """The realm's public data, which all members know."""
         return self.state.public
 
     @property
@@ -79,19 +83,19 @@ class RealmFolder:
         return self.folder / JOINER
 
     def server(self, number: int = 1) -> Path:
-        """The folder of a server, to start it in: ``nats-server -c server.conf``."""
+        """Return the folder in which to start a server with ``nats-server -c server.conf``."""
         return self._servers.server(number)
 
     def offline(self, name: str, kind: Kind) -> KeyPair:
-        """A key of ``offline/``. Raises `ConfigurationError`."""
+        """Load a key from ``offline/``. Raises `ConfigurationError`."""
         if not (self.folder / "offline").is_dir():
             raise ConfigurationError(f"{self.folder / 'offline'} is not there: bring it back for this command")
         return KeyPair.load(self.folder / "offline" / f"{name}.nk", kind)
 
     def signing(self, role: str) -> KeyPair:
-        """A role's present signing key. Raises `ConfigurationError`."""
+        """Load a role's current signing key. Raises `ConfigurationError`."""
         if role not in self.public.roles:
-            raise ConfigurationError(f"no role {role!r}: there is {', '.join(self.public.roles)}")
+            raise ConfigurationError(f"no role {role!r}: the roles are {', '.join(self.public.roles)}")
         return signing_key(self.enroller, role)
 
     def account_jwt(self, now_s: int) -> str:
@@ -99,8 +103,8 @@ class RealmFolder:
         return users_account_jwt(self.state, self.offline, now_s)
 
     def write(self, state: RealmState, now_s: int) -> str:
-        """Stores a new state, and the files that follow from it; returns the account's new JWT."""
-        now_s = max(now_s, state.public.issued_s)  # members take nothing older than what they know
+        """Store a new state and the files derived from it, and return the account's new JWT."""
+        now_s = max(now_s, state.public.issued_s)  # Members reject an account that is older than the one they know.
         public = replace(state.public, issued_s=now_s)
         self.state = state = replace(state, public=public)
         jwt = self.account_jwt(now_s)
@@ -111,7 +115,8 @@ class RealmFolder:
             write_secret(folder / REALM, told)
         write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
         for path, held in self._own().items():
-            if replace(held.realm, issued_s=0) != replace(public, issued_s=0):  # whoever uses it goes over to it
+            # A running node adopts the changed file.
+            if replace(held.realm, issued_s=0) != replace(public, issued_s=0):
                 replace(held, realm=public).save(path)
         return jwt
 
@@ -120,32 +125,34 @@ class RealmFolder:
         return streams_account_jwt(self.state, self.offline, now_s, servers=servers, connections=connections)
 
     def accounts(self, jwt: str, now_s: int, *, full: bool, servers: int = 0, connections: int = 0) -> str:
-        """The text of ``accounts.conf``.
+        """Return the text of ``accounts.conf``.
 
         Args:
-            jwt: of the users' account.
-            full: see `server_files.accounts`.
-            servers: the number of servers whose storage the streams may use; by default all of the realm.
-            connections: how many clients the streams' account accepts: none, except while its data is moved.
+            jwt: The JWT of the users' account.
+            full: Whether servers store pushed JWTs on disk, as a cluster needs, instead of in memory.
+            servers: The number of servers whose storage the streams may use. The default is all servers of the realm.
+            connections: How many clients the streams' account accepts. This is 0 except during a migration.
         """
         streams = self.streams_jwt(now_s, servers=servers, connections=connections)
         return accounts_config(self.state, self.offline, now_s, users_jwt=jwt, streams_jwt=streams, full=full)
 
     @contextmanager
     def _alone(self) -> Generator[None]:
-        """Locks the folder for this process, and reads `state` anew."""
+        """Lock the folder against other processes, and reload `state`."""
         with locked(self.folder / LOCK, f"the realm in {self.folder}", LOCK_S):
             self.state = read_state(self.folder)
             yield
 
     def sign_anew(self, now_s: int) -> str:
-        """Writes the files that follow from the realm's state anew; returns the account's new JWT."""
+        """Regenerate the files derived from the realm's state, and return the account's new JWT."""
         with self._alone():
             return self.write(self.state, now_s)
 
     def revoke(self, user: str, now_s: int, *others: str) -> str:
-        """Revokes users' keys for good; returns the account's new JWT. An enroller that does not know of it can't let
-        them in again."""
+        """Permanently revoke users' keys, and return the account's new JWT.
+
+        Even an enroller that does not know of the revocation cannot admit these keys again.
+        """
         for each in (user, *others):
             key_of(each, Kind.USER)
         with self._alone():
@@ -158,8 +165,10 @@ class RealmFolder:
             return self.write(replace(self.state, layout=layout), now_s)
 
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
-        """Takes over revocations from the servers' account claims, as they may have been made with another copy of this
-        folder. Raises `ConfigurationError` if this copy has missed a new signing key."""
+        """Adopt the revocations in the servers' account claims, which may come from another copy of this folder.
+
+        Raises `ConfigurationError` if this copy has missed a new signing key.
+        """
         with self._alone():
             public, revoked = self.public, revocations(claims)
             known = {key for keys in public.roles.values() for key in keys} | {each.key for each in public.former}
@@ -173,15 +182,15 @@ class RealmFolder:
                 self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
 
     def rotate(self, role: str, now_s: int, *, keep: bool = True) -> str:
-        """Gives a role a new signing key; returns the account's new JWT.
+        """Give a role a new signing key, and return the account's new JWT.
+
+        The enroller's and the joiner's identities in this folder are valid for a year. They are rewritten so that they
+        know the new key. They are signed by the previous key, which members already know, or by the new key if the
+        previous key is revoked.
 
         Args:
-            keep: whether identities under the present key stay valid until they expire. If not, they are cut off, and
-                nothing that any earlier key of the role has signed counts any more, not even for durable events.
-
-        The realm's own identities in this folder, the enroller's and the joiner's, are valid for a year. They are
-        written anew, so that they know the new key. They are signed by the previous key, which members know already, or
-        by the new one if the previous one no longer counts.
+            keep: Whether identities issued by the current key stay valid until they expire. If False, they are
+                disconnected, and nothing signed by an earlier key of the role is accepted, not even durable events.
         """
         with self._alone():
             return self._rotate(role, now_s, keep=keep)
@@ -189,9 +198,10 @@ class RealmFolder:
     def _rotate(self, role: str, now_s: int, *, keep: bool) -> str:
         public = self.public
         if role not in public.roles:
-            raise ConfigurationError(f"no role {role!r}: there is {', '.join(public.roles)}")
-        self.offline("operator", Kind.OPERATOR)  # before anything is changed
-        if keep and self.signing(role).public == public.roles[role][0]:  # or else an act was killed between the two
+            raise ConfigurationError(f"no role {role!r}: the roles are {', '.join(public.roles)}")
+        self.offline("operator", Kind.OPERATOR)  # Fail on a missing key before anything is changed.
+        # The keys differ if an earlier rotation was killed halfway.
+        if keep and self.signing(role).public == public.roles[role][0]:
             self._enroll_own(role, now_s)
         fresh = KeyPair.create(Kind.ACCOUNT)
         keys = (fresh.public, *(public.roles[role][:1] if keep else ()))
@@ -207,7 +217,7 @@ class RealmFolder:
         return jwt
 
     def _own(self) -> dict[Path, Credentials]:
-        """The realm's own identities. One that can't be read is left out, so that it stops no command."""
+        """Load the realm's own identities. An unreadable file is skipped, so that it blocks no command."""
         found: dict[Path, Credentials] = {}
         for path in (self.joiner, self.enroller / ENROLLER):
             with suppress(ConfigurationError):
@@ -215,7 +225,7 @@ class RealmFolder:
         return found
 
     def _enroll_own(self, role: str, now_s: int) -> None:
-        """Enrolls the realm's own identities of that role anew."""
+        """Enroll the realm's own identities of this role again."""
         for path, held in self._own().items():
             if held.enrolled.role == role:
                 pair = held.pair if held.pair.public not in self.state.revoked else KeyPair.create()
@@ -228,13 +238,14 @@ class RealmFolder:
         return self._servers.certificate()
 
     def renew(self, now_s: int, hosts: Sequence[str] = ()) -> datetime:
-        """Makes a new key and certificate for the servers, by the same authority; returns the end of its validity.
-        Running servers use it after they have read their configuration anew (`pushing.reload`).
+        """Issue a new key and certificate for the servers from the same authority, and return the expiry time.
+
+        Running servers use the certificate after they have reloaded their configuration.
 
         Args:
-            now_s: seconds since 1970.
-            hosts: the servers' names or addresses from now on, one each, or one for all; by default as before. The
-                certificate includes the former ones, which enrolled nodes know until their renewal.
+            now_s: Seconds since 1970.
+            hosts: New names or addresses for the servers, one for each or one for all. By default they do not change.
+                The certificate also keeps the former hosts, which enrolled nodes use until their renewal.
         """
         ca_key = self._ca_key()
         if hosts:
@@ -258,12 +269,12 @@ class RealmFolder:
         hosts_of(self.certificate)
 
     def grow(self, servers: int, hosts: Sequence[str], now_s: int, *, listen: str = "") -> None:
-        """Turns a single server into a cluster. `growing` has moved the streams' data before.
+        """Reconfigure a single server as a cluster. The data of its streams must have been migrated before.
 
         Args:
-            servers: how many.
-            hosts: their names or addresses, one each, or one for all; by default that of the first.
-            listen: the address to listen on; by default that of the first.
+            servers: The number of servers.
+            hosts: Their names or addresses, one for each or one for all. The default is the first server's host.
+            listen: The address to listen on. The default is the first server's address.
         """
         first = self.public.urls[0]
         each = hosts_of_servers(hosts or [host_of(first)], servers)
@@ -273,17 +284,19 @@ class RealmFolder:
         self.renew(now_s, each)
 
     def streams_user(self, now_s: int) -> tuple[KeyPair, str]:
-        """A user of the streams' account, for moving its data: its key, and its JWT."""
+        """Create a user of the streams' account for a migration, and return its key pair and JWT."""
         return temporary_user(self.offline("streams", Kind.ACCOUNT), now_s, MOVE_S)
 
     def system_user(self, now_s: int) -> tuple[KeyPair, str]:
-        """A user of the system account, for one command: its key, and its JWT."""
+        """Create a user of the system account for one command, and return its key pair and JWT."""
         return temporary_user(self.offline("system", Kind.ACCOUNT), now_s, SYSTEM_S)
 
     def enroll(self, pair: KeyPair, wanted: Wanted, now_s: int, valid_s: int) -> Credentials:
-        """Enrolls a key by hand, with the role's signing key. The node's name belongs to this key from now on. An
-        `agent` has its vote from the next voter set on. Raises `ConfigurationError`, also for an unknown role or job,
-        and for a revoked key."""
+        """Enroll a key by hand, with the role's signing key.
+
+        The node's name belongs to this key from now on. An `agent` has a vote from the next voter set. Raises
+        `ConfigurationError`, for example for an unknown role or job, or a revoked key.
+        """
         self.check(wanted)
         if (public := public_nkey(wanted.key, Kind.USER)) in self.state.revoked:
             raise ConfigurationError(f"{public} has been revoked: make another key")
@@ -302,7 +315,7 @@ class RealmFolder:
             if sum(each.until_s > now_s for each in others) >= MAX_SEATS:
                 raise ConfigurationError(f"{MAX_SEATS} identities are enrolled: revoke one, or wait until one expires")
             for each in books.members:
-                if each.node == member.node:  # its sponsor's quota goes on counting, by hand, too
+                if each.node == member.node:  # The sponsor's quota follows the node to its new key.
                     books.follow(each.key, member.key)
             books.members = (*others, member)
         return Credentials(
@@ -323,11 +336,11 @@ class RealmFolder:
             )
 
     def add_token(self, key: bytes, token: Token) -> None:
-        """Registers a one-time token, by the public half of its key. Raises `ConfigurationError`."""
+        """Register a one-time token by its public key. Raises `ConfigurationError`."""
         with open_books(self.enroller) as books:
             books.tokens = {**books.tokens, key: token}
 
 
 def signing_key(enroller: Path, role: str) -> KeyPair:
-    """A role's present signing key, in an enroller's folder. Raises `ConfigurationError`."""
+    """Load a role's current signing key. Raises `ConfigurationError`."""
     return KeyPair.load(enroller / "roles" / f"{role}.nk", Kind.ACCOUNT)

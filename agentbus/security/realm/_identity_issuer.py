@@ -1,8 +1,8 @@
-"""Issues an identity to an admitted key. Pure: the time is an argument.
+"""Issue the JWT and the enrolment for an admitted key. This module reads no clock and does no I/O.
 
-Invariants: nothing is valid for longer than `LONGEST_S`, or signed by another key than the role's; the JWT for the
-broker and the enrolment for other nodes name the same key, node, role and end. The credentials by which a node asks for
-a new enrolment after the old one has ended do not use the node's name, which may belong to another key by then.
+Nothing is valid for longer than `LONGEST_S`, and only the role's key can sign. The JWT (for the broker) and the
+enrolment (for other nodes) have the same key, node, role and expiry. Re-entry credentials do not use the node's name,
+because it may belong to another key by the time they are used.
 """
 
 from __future__ import annotations
@@ -25,27 +25,27 @@ LONGEST_S = 400 * 86400
 REENTRY_S = 7 * 86400
 """Seconds after the end of its enrolment in which a node can still renew it."""
 REENTERING = ("agent", "observer")
-"""The roles that can do so. Other roles are enrolled again by hand."""
+"""The roles that can renew an expired enrolment. Other roles must be enrolled again by hand."""
 MAX_NODE = 64
-"""Characters of a node's name, so that a voter set of 4,096 nodes fits into one message."""
+"""The maximum length of a node's name, so that a voter set of 4,096 nodes fits into one message."""
 MAX_NAMES = 64
 MAX_JOBS = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """The wanted enrolment.
+    """The key, node name, role, agents and jobs that an enrolment should have.
 
     Attributes:
-        key: the node's public key, 32 bytes.
-        node: its name.
-        role: its role.
-        names: the agents that it may host, or ``*`` alone for any. Patterns such as ``courier-*`` are not possible,
-            because the broker does not know them.
-        jobs: the sharding jobs that it may work on.
+        key: The node's public key, 32 bytes.
+        node: The node's name.
+        role: The node's role.
+        names: The agents that it may host, or ``*`` alone for any. Patterns such as ``courier-*`` are not possible,
+            because the broker does not support them.
+        jobs: The sharding jobs that it may work on.
 
     Raises:
-        SubjectError, ConfigurationError: a name is not valid, or is a pattern.
+        SubjectError, ConfigurationError: A name is not valid, or is a pattern.
     """
 
     key: bytes
@@ -67,7 +67,7 @@ class Wanted:
             if name != "*":
                 check_name(name, "agent")
         if "*" in self.names and len(self.names) > 1:
-            raise ConfigurationError("'*' is any agent: give it alone")
+            raise ConfigurationError("'*' stands for any agent, and cannot be combined with other names")
         if len(self.jobs) > MAX_JOBS:
             raise ConfigurationError(f"{len(self.jobs)} jobs for one node: at most {MAX_JOBS}")
         for job in self.jobs:
@@ -76,7 +76,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IssuedCredentials:
-    """The issued JWT and enrolment, and the credentials to renew them after their end."""
+    """An issued JWT and enrolment, and the credentials for renewing them after they have expired."""
 
     jwt: str = field(repr=False)
     enrolment: bytes = field(repr=False)
@@ -84,11 +84,12 @@ class IssuedCredentials:
 
 
 def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s: int = VALID_S) -> IssuedCredentials:
-    """Issues. Raises `ConfigurationError`: the issuer is not the role's present one, or a validity out of range."""
+    """Issue credentials. Raises `ConfigurationError` if `issuer` is not the role's current key, or for a bad
+    validity."""
     if realm.roles.get(wanted.role, ("",))[0] != issuer.public:
         raise ConfigurationError(f"{issuer.public} is not the key that issues role {wanted.role!r} in {realm.realm!r}")
     if not 0 < valid_s <= LONGEST_S:
-        raise ConfigurationError(f"a validity of {valid_s} s: above 0, and {LONGEST_S} at most")
+        raise ConfigurationError(f"a validity of {valid_s} s is out of range. Use more than 0 and at most {LONGEST_S}.")
     end = now_s + valid_s
     tags = (*(f"agent:{name}" for name in wanted.names), *(f"job:{job}" for job in wanted.jobs))
     user = public_nkey(wanted.key, Kind.USER)
@@ -112,14 +113,14 @@ def issue(wanted: Wanted, issuer: KeyPair, realm: RealmFile, now_s: int, valid_s
 def issue_with_reentry(
     wanted: Wanted, signing: Callable[[str], KeyPair], realm: RealmFile, now_s: int, valid_s: int
 ) -> IssuedCredentials:
-    """As `issue`, with credentials by which the same key can renew its enrolment for `REENTRY_S` more seconds.
+    """Like `issue`, but add credentials with which the same key can renew for `REENTRY_S` seconds after the expiry.
 
     Args:
-        signing: a role's present signing key. Raises `ConfigurationError`.
+        signing: Returns a role's current signing key, or raises `ConfigurationError`.
     """
     issued = issue(wanted, signing(wanted.role), realm, now_s, valid_s)
     if wanted.role not in REENTERING:
         return issued
-    asking = Wanted(key=wanted.key, node="joiner", role="joiner")  # the common name of all that ask for an enrolment
+    asking = Wanted(key=wanted.key, node="joiner", role="joiner")  # All requesters share this name.
     later = issue(asking, signing(asking.role), realm, now_s, min(valid_s + REENTRY_S, LONGEST_S))
     return replace(issued, reentry=Reentry(jwt=later.jwt, enrolment=later.enrolment))

@@ -1,9 +1,10 @@
-"""JWTs as nats-server reads them: claims of operators, accounts and users, encoded, decoded, verified. Pure.
+"""Build, sign and verify the JWTs of NATS operators, accounts and users. This module does no I/O.
 
-Invariants: what `decode` returns was signed by the key that it names as issuer; the encoding of one set of claims is
-one text, and its ``jti`` is the hash of the rest.
+`decode` returns only claims that their named issuer has signed. The encoding is deterministic, and ``jti`` is the hash
+of the other claims.
 
-Reference: nats-architecture-and-design ADR-14; github.com/nats-io/jwt v2, whose judge here is nats-server itself.
+Reference: nats-architecture-and-design ADR-14, and github.com/nats-io/jwt v2. The tests check the JWTs against
+nats-server itself.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from ._permissions import Permissions
 _HEADER = {"typ": "JWT", "alg": "ed25519-nkey"}
 _VERSION = 2
 _LONGEST = 1 << 20
-"""Characters of a JWT that is read."""
+"""The maximum number of characters in a JWT that is decoded."""
 
 
 FORMER = "agentbus_former"
-"""A claim of our own, of accounts."""
+"""A custom claim of accounts, which lists replaced signing keys."""
 
 
 def encode(claims: Mapping[str, Any], issuer: KeyPair, now_s: int) -> str:
-    """The JWT. ``iss``, ``iat`` and ``jti`` are set here."""
+    """Sign claims as a JWT, and set ``iss``, ``iat`` and ``jti``."""
     told: dict[str, Any] = {"jti": "", "iat": now_s, "iss": issuer.public, **claims}
     told["jti"] = b32encode(new_hash("sha512_256", _dumped(told)).digest()).decode().rstrip("=")
     body = f"{_text(_dumped(_HEADER))}.{_text(_dumped(told))}"
@@ -39,10 +40,9 @@ def encode(claims: Mapping[str, Any], issuer: KeyPair, now_s: int) -> str:
 
 
 def decode(jwt: str) -> dict[str, Any]:
-    """The claims of a JWT whose issuer has signed it. The caller decides which issuers to trust. Raises
-    `Unauthorized`."""
+    """Verify a JWT's signature and return its claims. The caller decides whom to trust. Raises `Unauthorized`."""
     if len(jwt) > _LONGEST:
-        raise Unauthorized(f"a JWT of {len(jwt)} characters: at most {_LONGEST}")
+        raise Unauthorized(f"the JWT has {len(jwt)} characters, but at most {_LONGEST} are allowed")
     try:
         head, body, signature = jwt.split(".")
         header, claims = json.loads(_bytes(head)), json.loads(_bytes(body))
@@ -55,9 +55,9 @@ def decode(jwt: str) -> dict[str, Any]:
         if not isinstance(told["iat"], int) or not isinstance(told["nats"], dict):
             raise ValueError("claims without a time")
     except (ValueError, KeyError, TypeError, RecursionError, ConfigurationError):
-        raise Unauthorized("not a NATS JWT, or not whole") from None
+        raise Unauthorized("not a NATS JWT, or an incomplete one") from None
     if not sound:
-        raise Unauthorized(f"a JWT that {issuer} is said to have signed, and has not")
+        raise Unauthorized(f"the JWT names {issuer} as its issuer, but that key has not signed it")
     return told
 
 
@@ -72,10 +72,10 @@ class AccountLimits:
     """The limits of an account; -1 for no limit.
 
     Attributes:
-        connections: at once.
-        disk_bytes, memory_bytes: of its streams, all copies counted; 0 and 0: no JetStream.
-        streams, consumers: how many.
-        payload: bytes of a message.
+        connections: The number of simultaneous connections.
+        disk_bytes, memory_bytes: The space for streams, including all replicas. If both are 0, JetStream is disabled.
+        streams, consumers: The numbers of streams and consumers.
+        payload: The size of a message in bytes.
     """
 
     connections: int = -1
@@ -99,14 +99,14 @@ def account_claims(
     """An account's claims, which its operator signs.
 
     Args:
-        account: its public key.
-        name: its name, for people.
-        limits: its limits.
-        scopes: its signing keys: public key, role, and the role's permissions.
-        revoked: users, each with the time (seconds since 1970) up to which their JWTs are void.
-        former: replaced signing keys: public key, role, and the end of their use (seconds since 1970). Only members use
+        account: Its public key.
+        name: A readable name.
+        limits: Its limits.
+        scopes: Its signing keys: public key, role, and the role's permissions.
+        revoked: Users, each with the time (seconds since 1970) up to which their JWTs are void.
+        former: Replaced signing keys: public key, role, and the end of their use (seconds since 1970). Only members use
             these, not the servers.
-        exports, imports: see `separation`.
+        exports, imports: See `_permissions.exports_of`.
     """
     return {
         "name": name,
@@ -142,7 +142,8 @@ def account_claims(
 
 
 def user_claims(user: str, name: str, account: str, expires_s: int, tags: Sequence[str] = ()) -> dict[str, Any]:
-    """The claims of a user, whose permissions come from its role's signing key. `expires_s` 0: never ends."""
+    """Return the claims of a user whose role's signing key sets its permissions. An `expires_s` of 0 means no
+    expiry."""
     nats: dict[str, Any] = {"type": "user", "version": _VERSION, "issuer_account": account}
     if tags:
         nats["tags"] = list(tags)

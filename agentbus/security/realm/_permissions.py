@@ -1,24 +1,24 @@
-"""The subjects that each role may publish and subscribe to. Pure.
+"""A realm's layout, and the subjects that each role may publish and subscribe to. This module does no I/O.
 
-A pattern may hold nats-server's template variables: ``{{name()}}`` is the node's name, ``{{tag(agent)}}`` the name of
-each agent that it may host, ``{{tag(job)}}`` each sharding job that it works on. A pattern with several of them stands
-for every combination; one with a tag that the node has not got stands for nothing. JetStream's API is allowed per
-stream and verb, never ``$JS.API.>``: with it, a node could read every stream by a consumer of its own, and purge it.
+A pattern may contain template variables of nats-server. ``{{name()}}`` is the node's name, ``{{tag(agent)}}`` is each
+agent that it may host, and ``{{tag(job)}}`` is each of its sharding jobs. A pattern with several variables stands for
+every combination, and a pattern with a tag that the node lacks matches nothing. The JetStream API is allowed by stream
+and verb, and never as ``$JS.API.>``, which would let a node read and purge every stream.
 
 Invariants:
 
-* Nobody may subscribe to another's inbox, or publish to the subjects of six tokens and more, below
-  ``{realm}.in.NODE.own``, where a node hears the broker itself. Answers go to subjects of four or five tokens, and
-  count only with the signature of the agent that was asked.
-* No role has ``allow_responses``. It lets a receiver publish to a request's reply subject, whatever that is. So a node
-  could ask itself, or another, with ``$JS.API.STREAM.PURGE.X`` for a reply subject, and purge a stream.
+* Nobody may subscribe to another node's inbox, or publish below ``{realm}.in.NODE.own`` (six or more tokens), where a
+  node receives the broker's own replies. Replies of agents use subjects of four or five tokens, and count only if the
+  requested agent has signed them.
+* No role has ``allow_responses``, which lets a receiver publish to any reply subject. A node could otherwise send a
+  request with the reply subject ``$JS.API.STREAM.PURGE.X``, and so purge a stream.
 * Only `operator` and `enroller` may create, change, purge or delete a stream, because a stream's settings can copy
-  another stream's messages to subjects that more nodes may hear.
-* A node writes its claims of durable events, and the content of large ones, under its own name.
-* A job's streams and leases are for the nodes that were enrolled for the job. An escrow ledger's bucket is written by
-  nodes that were enrolled for an agent of the ledger's name.
+  another stream's messages to subjects that more nodes may read.
+* A node writes its claims on durable events, and the content of large events, under its own name.
+* Only nodes that are enrolled for a job may use its streams and leases. Only nodes that are enrolled for an agent with
+  an escrow ledger's name may write that ledger's bucket.
 
-Reference: NATS documentation, "Authorization", "Scoped signing keys"; docs/wire.md for the subjects.
+Reference: NATS documentation, "Authorization" and "Scoped signing keys". docs/wire.md lists the subjects.
 """
 
 from __future__ import annotations
@@ -51,9 +51,10 @@ class Permissions:
     """The permissions of one role.
 
     Attributes:
-        publish, subscribe: patterns. No queue groups: beside a template variable nats-server drops them.
-        mute, deaf: exceptions from `publish` and from `subscribe`.
-        subscriptions: how many a connection may have; -1 for no limit.
+        publish, subscribe: The allowed patterns. They have no queue groups, which nats-server drops beside a template
+            variable.
+        mute, deaf: Exceptions from `publish` and from `subscribe`.
+        subscriptions: How many a connection may have; -1 for no limit.
     """
 
     publish: tuple[str, ...]
@@ -68,18 +69,18 @@ class Layout:
     """A realm's name and contents: its buckets, sharding jobs and escrow ledgers.
 
     Attributes:
-        realm: its name.
-        buckets: each bucket's name, to the keys that agents may write: patterns, in which ``{agent}`` is the name of
-            each agent that the node hosts. All agents may read all of them. A lease is such a key.
-        jobs: sharding jobs (`ShardJob`). Nodes that are enrolled for a job read and write its streams and leases.
-        escrows: names of escrow ledgers. Nodes that are enrolled for an agent of a ledger's name write it; all agents
+        realm: The realm's name.
+        buckets: Maps each bucket's name to the patterns of the keys that agents may write. In a pattern, ``{agent}`` is
+            the name of each agent that the node hosts. All agents may read all keys. A lease is such a key.
+        jobs: Sharding jobs (`ShardJob`). Nodes that are enrolled for a job read and write its streams and leases.
+        escrows: Names of escrow ledgers. Nodes that are enrolled for an agent of a ledger's name write it; all agents
             read it. No newcomer gets such a name by the join key.
-        rooms: sizes in bytes of buckets and escrow ledgers, by name. For others the enroller decides.
-        former_jobs, former_escrows: removed jobs and ledgers. Nodes that were enrolled for them may not use them any
+        rooms: Sizes in bytes of buckets and escrow ledgers, by name. For others the enroller decides.
+        former_jobs, former_escrows: Removed jobs and ledgers. Nodes that were enrolled for them may not use them any
             more.
 
     Raises:
-        SubjectError, ConfigurationError: a name or a pattern is not valid, or two have one name.
+        SubjectError, ConfigurationError: A name or a pattern is not valid, or two buckets have the same name.
     """
 
     realm: str
@@ -96,12 +97,16 @@ class Layout:
             check_name(name, "bucket, job or ledger")
         all_buckets = [*self.buckets, *map(leases_of, self.jobs), *map(bucket_of, self.escrows)]
         if len(set(all_buckets)) < len(all_buckets):
-            raise ConfigurationError(f"realm {self.realm!r}: of {', '.join(sorted(all_buckets))} two have one name")
+            raise ConfigurationError(
+                f"realm {self.realm!r}: two of the buckets {', '.join(sorted(all_buckets))} have the same name"
+            )
         for name, room in self.rooms.items():
             if name not in self.buckets and name not in self.escrows:
-                raise ConfigurationError(f"realm {self.realm!r} has no bucket or ledger {name!r} to give room")
+                raise ConfigurationError(
+                    f"realm {self.realm!r} has no bucket or ledger {name!r}, so its size cannot be set"
+                )
             if room < 1:
-                raise ConfigurationError(f"{name}: a room of {room} bytes: write at least 1")
+                raise ConfigurationError(f"{name}: the size is {room} bytes, but must be at least 1")
         for pattern in (pattern for keys in self.buckets.values() for pattern in keys):
             for token in pattern.split("."):
                 if token not in ("*", ">", "{agent}"):
@@ -109,13 +114,16 @@ class Layout:
 
     @property
     def streams(self) -> dict[str, tuple[str, ...]]:
-        """Every stream of the realm, with the subjects that agents may store in it: durable events, dead letters,
-        claims of signed durable events, content of large ones, voter sets, sharding jobs, buckets, escrow ledgers."""
+        """Every stream of the realm, with the subjects that agents may store in it.
+
+        The streams hold durable events, dead letters, claims on signed events, the content of large events, voter sets,
+        sharding jobs, buckets and escrow ledgers.
+        """
         realm = self.realm
         found: dict[str, tuple[str, ...]] = {
             f"agentbus_{realm}_{kind}": (f"{realm}.{kind}.>",) for kind in ("log", "dead")
         }
-        found[f"agentbus_{realm}_epochs"] = ()  # the enroller's alone
+        found[f"agentbus_{realm}_epochs"] = ()  # Only the enroller writes here.
         for kind in ("seen", "content"):
             found[f"agentbus_{realm}_{kind}"] = (f"{realm}.{kind}.{NODE}.>",)
         for job in self.jobs:
@@ -235,20 +243,28 @@ def _withdrawn(layout: Layout) -> tuple[str, ...]:
 
 
 def _streams(streams: Iterable[str], *verbs: Sequence[str]) -> tuple[str, ...]:
-    """JetStream's API, per stream and verb."""
+    """Return the JetStream API subjects for these streams and verbs."""
     return tuple(f"$JS.API.{verb.format(s=stream)}" for stream in streams for group in verbs for verb in group)
 
 
 def _settled(streams: Iterable[str]) -> tuple[str, ...]:
-    """Acknowledgements, and flow control's answers."""
-    forms = ("{}", "*.*.{}")  # the newer one begins with a domain and an account
+    """Return the subjects for acknowledgements and for flow-control replies."""
+    forms = ("{}", "*.*.{}")  # The newer format starts with a domain and an account.
     return tuple(
         f"$JS.{kind}.{form.format(stream)}.>" for stream in streams for kind in ("ACK", "FC") for form in forms
     )
 
 
 def exports_of(realm: str) -> list[dict[str, str]]:
-    """The exports of the streams' account: storing, JetStream's API, and the messages for followers."""
+    """Return the exports of the streams' account: storing, the JetStream API, and deliveries to consumers.
+
+    A JetStream client chooses its reply subject, and the broker checks no permission for that subject. Within one
+    account, a stream would store a reply that is sent to one of its subjects, so a client could write where it has no
+    permission. The streams are therefore in a separate account without users. The users' account imports the subjects
+    that it needs, and replies return to the users' account, which stores nothing.
+
+    Reference: NATS documentation, "Streams and services across accounts".
+    """
     services = [*SERVICES, *(f"{realm}.{kind}.>" for kind in KINDS)]
     inboxes = f"{realm}.in.>"
     return [
@@ -258,7 +274,7 @@ def exports_of(realm: str) -> list[dict[str, str]]:
 
 
 def imports_of(realm: str, account: str) -> list[dict[str, str]]:
-    """The matching imports of the users' account, from `account`, a public key."""
+    """Return the matching imports of the users' account. `account` is the public key of the streams' account."""
     return [
         {**{key: each[key] for key in ("name", "subject", "type")}, "account": account} for each in exports_of(realm)
     ]
@@ -267,13 +283,13 @@ def imports_of(realm: str, account: str) -> list[dict[str, str]]:
 def without(
     layout: Layout, *, buckets: Iterable[str] = (), jobs: Iterable[str] = (), escrows: Iterable[str] = ()
 ) -> Layout:
-    """The layout without these. Raises `ConfigurationError` if one of them is not in it."""
+    """Return the layout without these buckets, jobs and ledgers. Raises `ConfigurationError` if one is missing."""
     gone = {"bucket": {*buckets}, "job": {*jobs}, "escrow ledger": {*escrows}}
     there = {"bucket": {*layout.buckets}, "job": {*layout.jobs}, "escrow ledger": {*layout.escrows}}
     for kind, names in gone.items():
         if missing := names - there[kind]:
             known = ", ".join(sorted(there[kind])) or "none"
-            raise ConfigurationError(f"realm {layout.realm!r} has no {kind} {min(missing)!r}: there is {known}")
+            raise ConfigurationError(f"realm {layout.realm!r} has no {kind} {min(missing)!r}. The realm has: {known}")
     named = gone["bucket"] | gone["escrow ledger"]
     return replace(
         layout,
@@ -294,8 +310,10 @@ def beside(
     escrows: Iterable[str] = (),
     rooms: Mapping[str, int] | None = None,
 ) -> Layout:
-    """The layout with these added; an existing bucket gets further keys. Raises `ConfigurationError`,
-    `SubjectError`."""
+    """Return the layout with these additions. An existing bucket gets the additional keys.
+
+    Raises `ConfigurationError` or `SubjectError`.
+    """
     keys = {name: tuple(patterns) for name, patterns in layout.buckets.items()}
     for name, patterns in (buckets or {}).items():
         keys[name] = _joined(keys.get(name, ()), patterns)

@@ -1,8 +1,8 @@
-"""An enroller's register file: the members, the newest voter set, the quotas' counts, and the one-time tokens.
+"""The enroller's registry file, ``register.json``, and the lock that protects files of a realm.
 
-Invariants: the file is replaced in one step and by one process at a time, so a killed process leaves it as it was
-before or after a change, never between. Of a token only the public half of its key is stored, so a reader of the file
-can't use it. A file that can't be read is an error, because without it every name would be free.
+The file is replaced atomically and by one process at a time, so a killed process never leaves a partial change. Only
+the public key of a token is stored, so a reader of the file cannot use the token. An unreadable file is an error,
+because treating it as empty would make every name available.
 """
 
 from __future__ import annotations
@@ -28,15 +28,20 @@ LOCK = "register.lock"
 LOCK_S = 2.0
 """Seconds to wait for another process that uses the file."""
 Counted = dict[bytes, list[tuple[float, bytes]]]
-"""A quota's counts: for each sponsor the times, and the newcomers."""
+"""The counts of a quota: the admission times and newcomers of each sponsor."""
 PAUSE_S = 0.005
 
 
 @dataclass(slots=True)
 class RegistryFile:
-    """Attributes: members: the enrolled identities. signed: the newest voter set; empty before the first. quotas: the
-    counts of each quota of the enroller's policy, in the policy's order. tokens: the valid tokens, by public key.
-    former: members whose node has another key now, while their own is still valid.
+    """The contents of the registry file.
+
+    Attributes:
+        members: The enrolled identities.
+        signed: The newest voter set, or empty before the first set.
+        quotas: The counts of each quota in the enroller's policy, in the policy's order.
+        tokens: The valid tokens, by public key.
+        former: Members whose key is still valid, although their node now has another key.
     """
 
     members: tuple[Member, ...] = ()
@@ -52,17 +57,17 @@ class RegistryFile:
                 counted[key] = sorted([*counted.pop(former), *counted.get(key, ())])
 
     def keys_of(self, node: str) -> list[bytes]:
-        """A node's valid keys, the present one first."""
+        """Return a node's valid keys, with the current key first."""
         return [each.key for each in (*self.members, *self.former) if each.node == node]
 
 
 @contextmanager
 def open_books(enroller: Path) -> Generator[RegistryFile]:
-    """The register file in an enroller's folder, for this process alone. Changes are stored when the block ends without
-    an error.
+    """Lock and read the registry file in an enroller's folder. Changes are stored if the block raises no error.
 
     Raises:
-        ConfigurationError: it can't be read or written. Busy: another process uses it.
+        ConfigurationError: The file cannot be read or written.
+        Busy: Another process is using the file.
     """
     with locked(enroller / LOCK, str(enroller / BOOKS), LOCK_S):
         books = read_books(enroller)
@@ -74,20 +79,22 @@ def open_books(enroller: Path) -> Generator[RegistryFile]:
 
 
 def _former(books: RegistryFile, before: tuple[Member, ...], now_s: float) -> tuple[Member, ...]:
-    """Members whose node has another key now, while their own is still valid."""
+    """Return the members whose key is still valid, although their node now has another key."""
     present = {member.key for member in books.members}
     return tuple(each for each in (*books.former, *before) if each.key not in present and each.until_s > now_s)
 
 
 def read_books(enroller: Path) -> RegistryFile:
-    """The register file's present contents. Raises `ConfigurationError`."""
+    """Read the registry file without locking it. Raises `ConfigurationError`."""
     path = enroller / BOOKS
     if not path.exists():
         return RegistryFile()
     try:
         return _read(json.loads(read_secret(path, "agentbus identity enroll --realm-dir makes one")))
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise ConfigurationError(f"{path} is damaged: put a copy back, as it holds the names of all members") from None
+        raise ConfigurationError(
+            f"{path} is damaged. Restore it from a backup, because it holds the names of all members."
+        ) from None
 
 
 def _told(books: RegistryFile) -> dict[str, Any]:
@@ -172,10 +179,11 @@ def _bytes(text: str) -> bytes:
 
 @contextmanager
 def locked(path: Path, what: str, wait_s: float) -> Generator[None]:
-    """Holds the lock within the block. Errors name `what` is locked.
+    """Hold a file lock within the block. The lock is released if the process dies. Errors call the resource `what`.
 
     Raises:
-        ConfigurationError: the lock's file can't be made. Busy: another process has had it for `wait_s`.
+        ConfigurationError: The lock file cannot be created.
+        Busy: Another process has held the lock for `wait_s` seconds.
     """
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
@@ -185,7 +193,7 @@ def locked(path: Path, what: str, wait_s: float) -> Generator[None]:
         until = time.monotonic() + wait_s
         while not lock(descriptor):
             if time.monotonic() > until:
-                raise Busy(f"another process has had {what} for {wait_s:g} s: try again")
+                raise Busy(f"another process has locked {what} for {wait_s:g} s. Try again.")
             time.sleep(PAUSE_S)
         yield
     finally:

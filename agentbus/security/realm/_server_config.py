@@ -1,8 +1,8 @@
-"""The configuration of a realm's nats-servers: decentralized authentication, TLS 1.3 first, limits. Pure.
+"""Generate and edit the configuration of a realm's servers: JWT authentication, TLS 1.3 and limits.
 
-Invariant: no key is in a configuration; the JWTs in it are public.
+This module does no I/O. A configuration never holds a key, and its JWTs are public.
 
-Reference: NATS documentation, "Decentralized JWT authentication", "TLS", "Resolvers".
+Reference: NATS documentation, "Decentralized JWT authentication", "TLS" and "Resolvers".
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 from ...transports.embedded._config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
-"""Ping interval between the servers of a cluster. A server that hangs is given up after some 6 s, in place of the half
-minute of nats-server's default, so that its clients are reached on other servers."""
+"""The pings between the servers of a cluster. A hung server is dropped after about 6 s instead of nats-server's
+default of half a minute, so that its clients can be reached on other servers."""
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 ACCOUNTS = "accounts.conf"
 """The part of a configuration that the operator's commands change: operator and accounts."""
@@ -27,11 +27,11 @@ class ServerLimits:
     """The limits of one server.
 
     Attributes:
-        connections: at once.
-        payload: bytes of a message with its headers.
-        subscriptions: of a connection.
-        auth_timeout_s: seconds within which a client must authenticate.
-        memory_bytes, disk_bytes: of JetStream.
+        connections: The number of simultaneous connections.
+        payload: Bytes of a message with its headers.
+        subscriptions: The number of subscriptions of one connection.
+        auth_timeout_s: Seconds within which a client must authenticate.
+        memory_bytes, disk_bytes: The storage limits of JetStream.
     """
 
     connections: int = 4096
@@ -46,8 +46,8 @@ def accounts(operator_jwt: str, system_account: str, jwts: Mapping[str, str], *,
     """The text of ``accounts.conf``.
 
     Args:
-        jwts: the accounts' JWTs, by public key.
-        full: whether servers store pushed JWTs in a folder (a cluster), or hold them in memory only.
+        jwts: The accounts' JWTs, by public key.
+        full: Whether servers store pushed JWTs in a folder (a cluster), or hold them in memory only.
     """
     resolver: object = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "1m"} if full else "MEMORY"
     return _text(
@@ -71,14 +71,13 @@ def server(
     routes: Sequence[str] = (),
     log: str = "",
 ) -> str:
-    """The text of one server's configuration, which lies beside ``accounts.conf`` and ``tls/``. Paths are relative to
-    the folder that the server is started in.
+    """Return the text of one server's configuration. Paths are relative to the folder in which the server starts.
 
     Args:
-        cluster: its name; empty for a server alone.
-        cluster_port: where it listens for the other servers.
-        routes: the other servers, ``HOST:PORT``.
-        log: its log file; empty for standard error.
+        cluster: The cluster's name, or empty for a single server.
+        cluster_port: The port for connections from the other servers.
+        routes: The other servers, ``HOST:PORT``.
+        log: Its log file; empty for standard error.
     """
     tls: dict[str, Any] = {
         **_CERTIFICATE,
@@ -121,14 +120,16 @@ def _cluster(name: str, host: str, port: int, tls: Mapping[str, Any], routes: Se
 
 
 def with_websocket(text: str, port: int, origins: Sequence[str] = ()) -> str:
-    """A configuration that adds a websocket for web pages to ``server.conf``, whose text is given. It lies beside that.
-    Raises `ConfigurationError`."""
+    """Return a configuration that includes ``server.conf`` and adds a WebSocket port for web pages.
+
+    `text` is the content of ``server.conf``. Write the result to the same folder. Raises `ConfigurationError`.
+    """
     settings = websocket(port, origins, host=listens(text)[0], tls=_CERTIFICATE)
     return f"include 'server.conf'\n{_text({'websocket': settings})}"
 
 
 def listens(text: str) -> tuple[str, int]:
-    """Where a server with that configuration listens."""
+    """Return the host and port on which a server with this configuration listens."""
     settings = _settings(text)
     return str(settings["host"]), int(settings["port"])
 
@@ -155,13 +156,13 @@ def _settings(text: str) -> dict[str, Any]:
 
 
 def in_cluster(text: str, *, name: str, port: int, cluster: str, routes: Sequence[str], listen: str = "") -> str:
-    """The configuration of one of a cluster's servers, with the settings of a server alone.
+    """Derive the configuration of a cluster member from the configuration of a single server.
 
     Args:
-        text: that server's.
-        name, port: of this one.
-        cluster, routes: as of `server`.
-        listen: the address to listen on; by default that server's.
+        text: The single server's configuration.
+        name, port: The name and port of the member.
+        cluster, routes: As in `server`.
+        listen: The address to listen on. The default is the single server's address.
     """
     settings = _settings(text)
     tls = {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
@@ -177,7 +178,7 @@ def in_cluster(text: str, *, name: str, port: int, cluster: str, routes: Sequenc
 
 
 def with_hosts(text: str, hosts: Sequence[str]) -> str:
-    """One server's configuration, with other hosts in the routes of its cluster; one for each server, in order."""
+    """Replace the hosts in the cluster routes of a configuration. `hosts` has one entry for each server, in order."""
     lines = text.splitlines(keepends=True)
     for number, line in enumerate(lines):
         if line.startswith("cluster: "):
@@ -189,5 +190,5 @@ def with_hosts(text: str, hosts: Sequence[str]) -> str:
 
 
 def _text(settings: Mapping[str, Any]) -> str:
-    """JSON's values are valid in nats-server's configuration language."""
+    """Format settings as JSON values, which are valid in nats-server's configuration language."""
     return "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())

@@ -82,7 +82,7 @@ def _port(url: str) -> int:
 
 
 def host_of(url: str) -> str:
-    """The host of a server's URL, an address of version 6 without its brackets."""
+    """Return the host of a server's URL. An IPv6 address is returned without brackets."""
     return url.removeprefix("tls://").rpartition(":")[0].strip("[]")
 
 

@@ -1,4 +1,4 @@
-"""A realm's nats-server, run by a program for as long as that runs."""
+"""Run a realm's nats-server as a child process that ends with this program."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class RealmServer:
     """A running server of a realm.
 
     Attributes:
-        folder: its own: configuration, data, output.
-        pid: its process.
+        folder: The folder with the server's configuration, data and output.
+        pid: The server's process id.
     """
 
     def __init__(self, folder: Path, process: Process) -> None:
@@ -52,13 +52,13 @@ async def serve_realm(
     websocket_port: int | None = None,
     websocket_origins: Sequence[str] = (),
 ) -> AsyncGenerator[RealmServer]:
-    """Runs the realm's first server for as long as the context is open; it ends also when this process is killed.
+    """Run the realm's first server while the context is open. The server also ends if this process is killed.
 
     Args:
-        websocket_port, websocket_origins: as of `ServerOptions`; but with TLS, and where the server listens.
+        websocket_port, websocket_origins: As in `ServerOptions`, but with TLS and on the server's own address.
 
     Raises:
-        ServerFailed: it does not start; the text has the end of its output.
+        ServerFailed: The server did not start. The message holds the end of its output.
     """
     folder = realm.server()
     config = "server.conf"
@@ -104,9 +104,7 @@ async def _until_up(realm: RealmFolder, process: Process, now_s: int, timeout_s:
             raise ServerFailed(_ended(realm.server()))
         await connecting
     except NotConnected as error:
-        await asyncio.wait(
-            (ending,), timeout=_LAST_WORDS_S
-        )  # another server on its port may have answered in its place
+        await asyncio.wait((ending,), timeout=_LAST_WORDS_S)
         if ending.done():
             raise ServerFailed(_ended(realm.server())) from None
         raise ServerFailed(f"the server in {realm.server()} is not up after {timeout_s:g} s: {error}") from None
@@ -119,11 +117,11 @@ async def _until_up(realm: RealmFolder, process: Process, now_s: int, timeout_s:
 
 def _ended(folder: Path) -> str:
     text = (folder / OUTPUT).read_text("utf-8", "replace")[-_TAIL:].strip()
-    return f"the server in {folder} has ended; it said at last:\n{text}"
+    return f"the server in {folder} has ended. Its last output was:\n{text}"
 
 
 def end_with_parent() -> None:
-    """Called in a new process: makes it end with its parent."""
+    """Make the calling child process end when its parent ends (Linux only)."""
     if sys.platform == "linux":
         set_parent_death_signal = 1
         ctypes.CDLL(None).prctl(set_parent_death_signal, int(signal.SIGKILL), 0, 0, 0)

@@ -1,8 +1,9 @@
-"""Sends the operator's changes to the servers, so that they count at once: an account's new JWT, and new certificates.
-Connects as the system account.
+"""Push the operator's changes to the running servers, and detect drift between the servers and the realm's folder.
 
-A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads
-``accounts.conf`` when it starts again. Servers of a cluster store the JWT and tell one another.
+The requests use the system account, and a new JWT or certificate takes effect at once.
+
+A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads ``accounts.conf``
+when it restarts. The servers of a cluster store the JWT and pass it to each other.
 """
 
 from __future__ import annotations
@@ -33,12 +34,14 @@ QUIET_S = 2.0
 
 
 async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5.0, streams: bool = False) -> list[str]:
-    """Sends the account's JWT; returns the names of the servers that have accepted it. With `streams`, the JWT of the
-    streams' account is sent first, because the users' account can import only the subjects that it exports.
+    """Send the account's JWT, and return the names of the servers that accepted it.
+
+    With `streams`, the JWT of the streams' account is sent first, because the users' account can import only subjects
+    that are exported.
 
     Raises:
-        NotConnected: no server is there, or none answered.
-        Unauthorized: a server did not take it; the text says why.
+        NotConnected: No server is reachable, or none answered.
+        Unauthorized: A server rejected the JWT.
     """
     full = realm.state.servers > 1
     accounts = {realm.offline("streams", Kind.ACCOUNT).public: realm.streams_jwt(now_s)} if streams else {}
@@ -54,16 +57,17 @@ async def push(realm: RealmFolder, jwt: str, now_s: int, *, timeout_s: float = 5
     for answer in answers:
         told: dict[str, Any] = answer.get("error") or answer.get("data") or {}
         if told.get("code") != 200:
-            raise Unauthorized(f"a server did not take the account: {told.get('description', 'no reason given')}")
+            raise Unauthorized(f"a server rejected the account: {told.get('description', 'no reason given')}")
         taken.append(_name(answer))
     return sorted({name for name in taken if taken.count(name) == len(accounts)})
 
 
 async def take_over(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
-    """Takes over revocations that the servers know and this folder does not: see `RealmFolder.take_over`.
+    """Adopt the revocations that the servers know and this folder lacks. See `RealmFolder.take_over`.
 
     Raises:
-        ConfigurationError: this folder is an older copy. NotConnected: no server is there, or none answered.
+        ConfigurationError: This folder is an outdated copy.
+        NotConnected: No server is reachable, or none answered.
     """
     public = realm.public
     (found,) = await ask_servers(realm, [f"$SYS.REQ.ACCOUNT.{public.account}.INFO"], now_s, timeout_s)
@@ -90,13 +94,14 @@ def untold(realm: RealmFolder, told: Sequence[str]) -> list[str]:
 
 
 async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[str]:
-    """Makes the servers read their configuration and certificates anew, and sends them the account's JWT, because their
-    own files may be older. No client is cut off. Returns the names of the servers that have done so.
+    """Make the servers reload their configuration and certificates, and return the names of those that did.
+
+    The account's JWT is sent too, because the servers' own files may be older. No client is disconnected.
 
     Raises:
-        NotConnected: no server is there, or none answered.
-        ServerFailed: a server did not do so; the text says why.
-        Unauthorized: as `push`.
+        NotConnected: No server is reachable, or none answered.
+        ServerFailed: A server could not reload.
+        Unauthorized: As in `push`.
     """
     done: list[str] = []
     async with _system(realm, now_s, timeout_s) as transport:
@@ -106,17 +111,18 @@ async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> l
             for answer in await _asked(transport, subject, b"", 1, timeout_s):
                 if error := answer.get("error"):
                     why = str(error.get("description", "no reason given"))[:200]
-                    raise ServerFailed(f"server {_name(answer)} goes on as it was, start it again: {why}")
+                    raise ServerFailed(f"server {_name(answer)} could not reload its configuration: {why}. Restart it.")
                 done.append(_name(answer))
     await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
     return sorted(done)
 
 
 async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *, timeout_s: float = 5.0) -> None:
-    """Deletes streams with their data. A missing stream is no error.
+    """Delete streams with their data. A missing stream is not an error.
 
     Raises:
-        NotConnected: no server is there, or none answered. StorageFailed: one could not be deleted; the text says why.
+        NotConnected: No server is reachable, or none answered.
+        StorageFailed: A stream could not be deleted.
     """
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         for stream in streams:
@@ -127,8 +133,11 @@ async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *,
 
 
 async def _enter(realm: RealmFolder, now_s: int, timeout_s: float) -> None:
-    """Connects to the realm's account once. Before the first connection a server that holds accounts in memory forgets
-    a new JWT, though it confirms it, and no server tells of such an account."""
+    """Connect to the realm's account once, so that the server loads it.
+
+    Until the first connection, a server that holds accounts in memory confirms a new JWT but forgets it, and no server
+    reports the account.
+    """
     with suppress(ConfigurationError, Unauthorized):
         async with connect_as(realm, "joiner", now_s, timeout_s):
             pass
@@ -178,7 +187,7 @@ def _name(answer: Mapping[str, Any]) -> str:
 async def _asked(
     transport: NatsTransport, subject: str, body: bytes, expected: int, timeout_s: float
 ) -> list[dict[str, Any]]:
-    """The answers of the servers, of which `expected` are awaited. Raises `NotConnected` if none answers."""
+    """Send a request, and collect up to `expected` replies. Raises `NotConnected` if no server answers."""
     answers: list[dict[str, Any]] = []
     news = asyncio.Event()
 
@@ -198,12 +207,12 @@ async def _asked(
             async with asyncio.timeout_at(min(deadline, loop.time() + QUIET_S) if answers else deadline):
                 await news.wait()
     except TimeoutError:
-        pass  # those that have answered have taken it; the others hear of it from these
+        pass  # The servers that answered pass the change on to the others.
     finally:
         listening.unsubscribe()
     if not answers:
         raise NotConnected(
-            f"no server answered within {timeout_s:g} s: is the realm's system account that of {transport.url}?"
+            f"no server answered within {timeout_s:g} s. Check that {transport.url} belongs to this realm."
         )
     return answers
 
@@ -270,5 +279,5 @@ def _settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any])
     if until and datetime.fromisoformat(until) != end_of(realm.certificate):
         changed.append("certificate")
     if changed:
-        problem = f"Server {server} runs with other settings than its files have: {', '.join(changed)}."
+        problem = f"Server {server} runs with settings that differ from its files: {', '.join(changed)}."
         yield Drift("server", problem, f"Restart it with the present files of {realm.folder / 'servers'}.")

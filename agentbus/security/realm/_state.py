@@ -1,4 +1,4 @@
-"""The contents of ``realm.json``."""
+"""Read and serialize a realm's state, which is stored in ``realm.json``."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ class RealmState:
     """A realm's state, as stored in ``realm.json``.
 
     Attributes:
-        public: the facts that members know.
-        layout: its buckets, jobs and ledgers.
-        revoked: users, each with the time up to which their enrolments are void.
-        servers: how many; 1: alone, without a resolver that is pushed to.
-        disk_bytes: of its streams.
-        made_s: when it was created, seconds since 1970. The operator's JWT always has this time, because running
+        public: The realm's public data.
+        layout: Its buckets, jobs and ledgers.
+        revoked: Users, each with the time up to which their enrolments are void.
+        servers: The number of servers. A single server has no resolver that stores pushed JWTs.
+        disk_bytes: The disk space for streams on each server.
+        made_s: When it was created, seconds since 1970. The operator's JWT always has this time, because running
             servers accept no other.
     """
 
@@ -37,7 +37,7 @@ class RealmState:
     made_s: int = 0
 
     def as_json(self) -> dict[str, Any]:
-        """The state as a value for JSON."""
+        """Convert to a value that can be written as JSON."""
         layout = self.layout
         return {
             "realm": self.public.as_json(),
@@ -55,7 +55,7 @@ class RealmState:
 
     @classmethod
     def of_json(cls, told: Mapping[str, Any]) -> Self:
-        """The state that `as_json` told of. Raises `ConfigurationError`."""
+        """Convert the result of `as_json` back. Raises `ConfigurationError`."""
         try:
             public = RealmFile.of_json(told["realm"])
             return cls(

@@ -1,4 +1,4 @@
-"""Peer scores after GossipSub v1.1, and the agent that keeps them."""
+"""Peer scoring as in GossipSub v1.1, and the agent that keeps the scores."""
 
 from __future__ import annotations
 

@@ -1,13 +1,16 @@
-"""Peer scores: a score for each key, by what it has done. Pure.
+"""Compute a score for each key from its behavior. This module holds the settings and formulas, and does no I/O.
+
+A score is at most `kept_cap`, and at most 0 without kept promises. Forged frames push no key below a threshold. All
+faults are forgotten after `recovery_s`, and at most `max_keys` keys are remembered.
 
 Reference: D. Vyzovitis et al., GossipSub: attack-resilient message propagation in the Filecoin and ETH2.0 networks
-(arXiv:2007.02754, 2020), and the libp2p specification gossipsub v1.1, "Peer Scoring". Differences: there is no mesh, so
-P1 and P3 have nothing to count; behind a broker nobody has an address, so P6 counts the identities of one sponsor; and
-the connection does not tell the sender of a frame, so a bad signature hardly counts against the key that the frame
-names (`ScoreConfig.forged`).
+(arXiv:2007.02754, 2020), and the libp2p specification gossipsub v1.1, "Peer Scoring". This implementation differs in
+three ways:
 
-Invariants: a score is at most `kept_cap`, and at most 0 without kept promises; forged frames push no key below a
-threshold; all faults are forgotten after `recovery_s`; at most `max_keys` keys are remembered.
+* There is no mesh, so P1 and P3 do not apply.
+* Peers behind a broker have no IP address, so P6 counts the identities of one sponsor.
+* The connection does not identify a frame's sender, so a bad signature barely counts against the key that the frame
+  names (`ScoreConfig.forged`).
 """
 
 from __future__ import annotations
@@ -27,11 +30,11 @@ class Parameter:
     The counter c grows by one each time, and is multiplied by ``decay`` each interval; below `decay_to_zero` it is 0.
 
     Attributes:
-        weight: above 0 for good deeds, below 0 for faults.
-        lifetime_s: seconds after which a single event is forgotten.
-        cap: the largest count. It limits how long a fault lasts, see `ScoreConfig.recovery_s`.
-        free: the count up to which nothing is added.
-        power: 1; or 2, so that the tenth event weighs more than the first.
+        weight: Positive for good behavior, and negative for faults.
+        lifetime_s: Seconds after which a single event is forgotten.
+        cap: The largest count. It limits how long a fault lasts, see `ScoreConfig.recovery_s`.
+        free: The count up to which nothing is added.
+        power: 1, or 2 to make the tenth event weigh more than the first.
     """
 
     weight: float
@@ -44,10 +47,10 @@ class Parameter:
         if not 0 < self.lifetime_s < inf:
             raise ConfigurationError(f"lifetime_s={self.lifetime_s!r}: use a number of seconds above 0")
         if not 0 <= self.free < self.cap < inf:
-            raise ConfigurationError(f"cap={self.cap!r}, free={self.free!r}: 0 <= free < cap")
+            raise ConfigurationError(f"cap={self.cap!r}, free={self.free!r}: use 0 <= free < cap")
         if self.power not in (1, 2) or not abs(self.weight) < inf:
             raise ConfigurationError(
-                f"weight={self.weight!r}, power={self.power!r}: a finite weight, a power of 1 or 2"
+                f"weight={self.weight!r}, power={self.power!r}: use a finite weight, and a power of 1 or 2"
             )
 
     def adds(self, count: float) -> float:
@@ -68,24 +71,26 @@ class ScoreConfig:
     invalid + flood) + forged + siblings``. An unknown key has 0.
 
     Attributes:
-        kept: promises kept (P2).
-        broken: promises broken (P3b, squared).
-        invalid: frames that it signed and that must not be accepted (P4, squared).
-        flood: messages beyond its rate, in seconds' worth (P7, squared beyond what is free). A sender at ten times its
-            rate is graylisted after 7 s, at a hundred times after less than one.
-        forged: frames in its name that it did not sign. Anybody can forge them, so all of them together must not push a
-            key below a threshold: ``forged.most >= gossip`` is checked.
-        siblings: identities that one sponsor has had enrolled, it among them (P6, squared beyond what is free). Off
-            unless you say how many a sponsor may have: ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0, free=8.0,
-            power=2)``, say. It never decays; `lifetime_s` is not used.
-        kept_cap: the most that kept promises add, so that nobody can save up for an attack.
-        topics: weights of single topics (message types, say); all others are one, of weight 1.
-        decay_interval_s: seconds from decay to decay.
-        decay_to_zero: below that a counter is 0; ``decay = decay_to_zero ** (decay_interval_s / lifetime_s)``.
-        gossip: a score below which a key has no vote, and its reports about others are ignored.
-        publish: a score below which it gets no work.
-        graylist: a score below which its messages are dropped unread.
-        max_keys: keys that are remembered; the best scored are forgotten first.
+        kept: Promises kept (P2).
+        broken: Promises broken (P3b, squared).
+        invalid: Signed frames that had to be rejected (P4, squared).
+        flood: Messages above the sender's rate limit, measured in seconds of its allowance (P7, squared beyond what is
+            free). A sender at ten times its rate is graylisted after 7 s, and at a hundred times its rate after less
+            than 1 s.
+        forged: Frames in the key's name that the key did not sign. Anybody can forge them, so they must never push a
+            key below a threshold. ``forged.most >= gossip`` is checked.
+        siblings: The identities of the key's sponsor, including the key itself (P6, squared beyond what is free). This
+            is off by default. Enable it with a limit, as in ``Parameter(weight=-5.0, lifetime_s=1.0, cap=32.0,
+            free=8.0, power=2)``. It never decays, so `lifetime_s` is not used.
+        kept_cap: The most that kept promises add, so that nobody can save up for an attack.
+        topics: The weights of individual topics, such as message types. All other topics count as one topic of weight
+            1.
+        decay_interval_s: Seconds between two decay steps.
+        decay_to_zero: Below that a counter is 0; ``decay = decay_to_zero ** (decay_interval_s / lifetime_s)``.
+        gossip: A score below which a key has no vote, and its reports about others are ignored.
+        publish: A score below which it gets no work.
+        graylist: A score below which its messages are dropped unread.
+        max_keys: The number of remembered keys. The keys with the best scores are forgotten first.
     """
 
     kept: Parameter = Parameter(weight=1.0, lifetime_s=3600.0, cap=20.0)
@@ -106,18 +111,21 @@ class ScoreConfig:
     def __post_init__(self) -> None:
         bad = (self.broken, self.invalid, self.flood, self.forged, self.siblings)
         if self.kept.weight < 0 or any(parameter.weight > 0 for parameter in bad):
-            raise ConfigurationError("kept weighs 0 or more; broken, invalid, flood, forged and siblings 0 or less")
+            raise ConfigurationError(
+                "the weight of kept must be 0 or more. "
+                "The weights of broken, invalid, flood, forged and siblings must be 0 or less."
+            )
         if not self.graylist <= self.publish <= self.gossip <= 0 <= self.kept_cap:
-            raise ConfigurationError("graylist <= publish <= gossip <= 0 <= kept_cap")
+            raise ConfigurationError("the thresholds must satisfy graylist <= publish <= gossip <= 0 <= kept_cap")
         if self.forged.most < self.gossip:
             raise ConfigurationError(
-                f"what others forge could take a node's vote: forged adds {self.forged.most:g} at its cap; "
-                f"let that stay above gossip={self.gossip:g}"
+                f"forged frames could take away a node's vote: forged adds {self.forged.most:g} at its cap; "
+                f"keep that above gossip={self.gossip:g}"
             )
         if not (0 < self.decay_interval_s < inf and 0 < self.decay_to_zero < 1 and self.max_keys >= 4):
-            raise ConfigurationError("decay_interval_s > 0, 0 < decay_to_zero < 1, max_keys >= 4")
+            raise ConfigurationError("use decay_interval_s > 0, 0 < decay_to_zero < 1, max_keys >= 4")
         if any(weight < 0 for weight in self.topics.values()):
-            raise ConfigurationError(f"topics={dict(self.topics)}: weights of 0 or more")
+            raise ConfigurationError(f"topics={dict(self.topics)}: use weights of 0 or more")
 
     def decay(self, parameter: Parameter) -> float:
         """The factor that multiplies a counter at each interval."""
@@ -125,8 +133,10 @@ class ScoreConfig:
 
     @property
     def recovery_s(self) -> float:
-        """Seconds after which all faults of a key that does nothing more are forgotten: the longest of
-        ``lifetime_s * (1 + log(cap) / log(1 / decay_to_zero))``, and an interval."""
+        """Seconds after which all faults of an inactive key are forgotten.
+
+        This is the maximum of ``lifetime_s * (1 + log(cap) / log(1 / decay_to_zero))``, plus two decay intervals.
+        """
         shrink = log(1 / self.decay_to_zero)
         parameters = (self.kept, self.broken, self.invalid, self.flood, self.forged)
         longest = max(each.lifetime_s * max(0.0, 1 + log(each.cap) / shrink) for each in parameters)
@@ -137,8 +147,8 @@ class _Record:
     """The counters of one key.
 
     Attributes:
-        counts: by kind and topic.
-        interval: the number of the interval to which they have decayed.
+        counts: By kind and topic.
+        interval: The number of the interval to which they have decayed.
     """
 
     __slots__ = ("counts", "interval", "level", "sponsor")
@@ -154,10 +164,10 @@ class Scores:
     """The scores of all keys, as one node sees them.
 
     Args:
-        config: the settings.
+        config: The settings.
 
     Attributes:
-        graylisted: the keys whose messages are to be dropped unread.
+        graylisted: The keys whose messages are to be dropped unread.
     """
 
     def __init__(self, config: ScoreConfig | None = None) -> None:
@@ -165,7 +175,7 @@ class Scores:
         self.graylisted: set[bytes] = set()
         self._records: dict[bytes, _Record] = {}
         self._families: dict[bytes, set[bytes]] = {}
-        self._low: set[bytes] = set()  # below FULL
+        self._low: set[bytes] = set()  # The keys whose level is below FULL.
         self._parameters: dict[str, Parameter] = {
             KEPT: config.kept,
             BROKEN: config.broken,
@@ -178,10 +188,10 @@ class Scores:
     def __len__(self) -> int:
         return len(self._records)
 
-    # -- what the driver calls -------------------------------------------------------------------------------------
+    # -- events and time -----------------------------------------------------------------------------------------------
 
     def handle(self, event: Event, now: float) -> list[Moved]:
-        """Takes an event; returns the changed levels. An unknown kind counts as `BROKEN`."""
+        """Apply an event, and return the changes of level. An unknown kind counts as `BROKEN`."""
         match event:
             case Did():
                 return self._did(event, now)
@@ -200,13 +210,13 @@ class Scores:
         return moved
 
     def next_deadline(self) -> float | None:
-        """When `tick` may change something; None: not before the next event."""
+        """Return when `tick` may next change something, or None if only an event can."""
         if not self._low:
             return None
         interval = min(self._records[key].interval for key in self._low)
         return (interval + 1) * self.config.decay_interval_s
 
-    # -- what others ask -------------------------------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------------------------------------
 
     def score(self, key: bytes, now: float) -> float:
         """The key's score now."""
@@ -221,7 +231,7 @@ class Scores:
         record = self._records.get(key)
         return record.level if record else Level.FULL
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     def _did(self, did: Did, now: float) -> list[Moved]:
         kind = did.kind if did.kind in KINDS else BROKEN
@@ -302,7 +312,7 @@ class Scores:
         return parts
 
     def _judge(self, keys: Iterable[bytes], now: float) -> list[Moved]:
-        """Works out the levels of these keys; returns the changes."""
+        """Recompute the levels of these keys, and return the changes."""
         moved: list[Moved] = []
         for key in keys:
             record = self._records.get(key)

@@ -1,4 +1,4 @@
-"""The events and effects of peer scores: frozen values."""
+"""The immutable events and effects of peer scoring."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ class Did:
     """Event: a key has done something.
 
     Attributes:
-        key: its public key, 32 bytes.
-        kind: one of `KINDS`.
-        count: how many times.
-        topic: where; one of the config's, or any other.
+        key: Its public key, 32 bytes.
+        kind: One of `KINDS`.
+        count: How many times.
+        topic: The topic of the event, which need not be listed in the settings.
     """
 
     key: bytes
@@ -62,11 +62,11 @@ class Moved:
     """Effect: a key's level has changed.
 
     Attributes:
-        key: its public key.
-        level: the new level.
-        before: the old level.
-        score: its score.
-        why: what counts most against it, for people.
+        key: Its public key.
+        level: The new level.
+        before: The old level.
+        score: Its score.
+        why: The kind of fault that lowers the score most.
     """
 
     key: bytes

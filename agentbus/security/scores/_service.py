@@ -1,8 +1,8 @@
-"""The agent that keeps the scores of the senders to its node.
+"""The `Scorekeeper` agent, which scores the senders of the frames that its node receives.
 
-A node that hosts it drops the messages of graylisted keys, and counts them. The node's agents get a `Fault` of kind
-`MISBEHAVING`, and another with ``recovered`` when the key is heard again. Healing or the operator decides what else to
-do. A score is one node's own opinion, and is not told to other nodes.
+A node that hosts it drops and counts the messages of graylisted keys. The node's agents receive a `Fault` of kind
+`MISBEHAVING`, and another with ``recovered`` when the key is accepted again. Healing or the operator decides on further
+action. Scores are local, and are never sent to other nodes.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ CONVICTED = 2.0
 
 
 class Scorekeeper(Agent):
-    """Keeps the scores of the senders to this node, and says which of them to ignore.
+    """Scores the senders of incoming frames, and decides which senders the node ignores.
 
     It is a `Watcher` and a `peers.Electorate`: a key below the first threshold has no vote here.
 
     Args:
-        config: the settings.
-        electorate: the voter set, which links nodes to keys, and keys to sponsors; by default that of the node's
-            identity. Without one, only reports about keys count, and reports about names do not.
+        config: The settings.
+        electorate: The voter set, which links nodes to keys, and keys to sponsors; by default the electorate of the
+            node's identity. Without one, only reports about keys count, and reports about names do not.
 
     Attributes:
-        scores: the scores.
-        dropped: how many frames were dropped unread.
+        scores: The scores.
+        dropped: How many frames were dropped unread.
     """
 
     version = "1.0.0"
@@ -54,11 +54,11 @@ class Scorekeeper(Agent):
         self._electorate = electorate
         self._epoch = 0
         self._enrolled: set[bytes] = set()
-        self._own = b""  # its own node, which is not judged
+        self._own = b""  # This node's own key, which is not scored.
         self._untold: OrderedDict[bytes, Moved] = OrderedDict()
         self._ctx: Context | None = None
 
-    # -- what the node asks and tells ------------------------------------------------------------------------------
+    # -- called by the node --------------------------------------------------------------------------------------------
 
     def ignores(self, sender: Principal) -> bool:
         """See `Watcher.ignores`."""
@@ -72,7 +72,7 @@ class Scorekeeper(Agent):
         name in an unsigned message is only a claim.
 
         Args:
-            topic: where; see `ScoreConfig.topics`.
+            topic: The topic of the event. See `ScoreConfig.topics`.
         """
         key = sender if isinstance(sender, bytes) else None
         if key is None and isinstance(sender, str) and deed in (KEPT, BROKEN):
@@ -80,7 +80,7 @@ class Scorekeeper(Agent):
         if key is not None and self._ctx is not None and key != self._own:
             self._note(self.scores.handle(Did(key=key, kind=deed, count=count, topic=topic), self._ctx.now()))
 
-    # -- what others ask -------------------------------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------------------------------------
 
     def level(self, node: str) -> Level:
         """The level of a node; `FULL` for an unknown one."""
@@ -93,11 +93,11 @@ class Scorekeeper(Agent):
             return False
         return (self.level(node) if key is None else self.scores.level(key)) is Level.FULL
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     @on_start
     async def wake(self, ctx: Context) -> None:
-        """Begins to count."""
+        """Start scoring."""
         self._ctx = ctx
         if self._electorate is None and isinstance(ctx.electorate, Electorate):
             self._electorate = ctx.electorate
@@ -112,14 +112,14 @@ class Scorekeeper(Agent):
 
     @on(Fault, topic="{node}")
     async def hear(self, fault: Fault, ctx: Context) -> None:
-        """A quorum has convicted an agent."""
+        """Count a quorum's verdict against the key of the convicted agent."""
         kind = CONVICTIONS.get(fault.kind)
         seat = self._electorate.seat_of(fault.node) if self._electorate else None
         if kind is None or fault.recovered or seat is None or ctx.sender_epoch != ctx.epoch:
             return
         self.saw(seat.key, kind, CONVICTED)
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internal ------------------------------------------------------------------------------------------------------
 
     def _key_of(self, agent: str) -> bytes | None:
         if self._ctx is None or self._electorate is None:
@@ -169,7 +169,7 @@ class Scorekeeper(Agent):
                 score=min(1.0, max(0.0, move.score / self.scores.config.graylist / 2)),
                 recovered=move.level is not Level.GRAYLISTED,
             )
-            with suppress(AgentBusError):  # it is told again at the next tick
+            with suppress(AgentBusError):  # The next tick publishes it again.
                 await ctx.publish(fault, topic=ctx.node)
                 if self._untold.get(key) is move:
                     del self._untold[key]

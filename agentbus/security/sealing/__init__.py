@@ -1,9 +1,9 @@
-"""Encrypted payloads, for one recipient or for a group.
+"""End-to-end encryption of payloads, for one recipient or for a group.
 
-* `seal`, `unseal`: to one recipient, by its Ed25519 public key
-* `GroupKeeper`, `GroupMember`: agents that change a group's key when its membership changes, and encrypt with it
-* `Sealed`: the encrypted message; it is a protobuf message like any other
-* `GroupKeys`, `KeyRing`: the same without a bus, pure
+* `seal` and `unseal` encrypt for one recipient, who is identified by an Ed25519 public key.
+* `GroupKeeper` is the agent that rotates a group's key when its membership changes. `GroupMember` encrypts with it.
+* `Sealed` is the encrypted message, which is an ordinary protobuf message.
+* `GroupKeys` and `KeyRing` are the state machines behind the two agents, and do no I/O.
 """
 
 from __future__ import annotations

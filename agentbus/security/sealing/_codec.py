@@ -1,4 +1,4 @@
-"""The wire code of encrypted messages and group keys, and the bytes to which they are bound. Nothing else reads it."""
+"""The protobuf types of encrypted messages and group keys, and the bytes that authenticate them."""
 
 from __future__ import annotations
 
@@ -24,5 +24,5 @@ def epoch_bytes(group: str, number: int, keeper: bytes, members: Collection[byte
 
 
 def bound(parts: Iterable[bytes]) -> bytes:
-    """Joins the parts, each after its length, so that no two lists give the same bytes."""
+    """Join length-prefixed parts, so that different lists never give the same bytes."""
     return b"".join(len(part).to_bytes(4, "big") + part for part in parts)

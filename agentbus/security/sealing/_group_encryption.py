@@ -1,5 +1,8 @@
-"""Encryption for a group: the group's key hides the content, and the sender's signature proves the sender. Also the
-messages that hand out group keys. An *epoch* is one version of a group's key, with the members that have it."""
+"""Encrypt messages and content keys for a group, and distribute the group's keys.
+
+The group's key hides a message, and the sender's signature authenticates it. An *epoch* is one version of a group's
+key, together with the members that have it.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,10 @@ def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: 
     """Encrypts a message for the members of an epoch.
 
     Raises:
-        Unauthorized: the sender is not a member.
+        Unauthorized: The sender is not a member.
     """
     if sender.key not in epoch.members:
-        raise Unauthorized(f"{sender.public} is no member of group {epoch.group!r} in epoch {epoch.number}")
+        raise Unauthorized(f"{sender.public} is not a member of group {epoch.group!r} in epoch {epoch.number}")
     sealed = Sealed(
         sender=sender.key,
         group=epoch.group,
@@ -42,19 +45,21 @@ def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: 
 
 
 def unseal_in_group(sealed: Sealed, kind: type[M], epoch: Epoch, *, context: str = "") -> M:
-    """Decrypts a member's message of that epoch. Afterwards ``sealed.sender`` is proven.
+    """Decrypt a member's message of this epoch. Afterwards, ``sealed.sender`` is authenticated.
 
     Raises:
-        Unauthorized: it is of another epoch or type, not by a member, altered, or of another context.
-        SchemaMismatch: its content can't be read as that type.
+        Unauthorized: The message was altered, is not from a member, or has a different epoch, type or context.
+        SchemaMismatch: Its content can't be read as that type.
     """
     if (sealed.group, sealed.epoch) != (epoch.group, epoch.number) or sealed.to:
         raise Unauthorized(f"not sealed for group {epoch.group!r} in epoch {epoch.number}")
     if sealed.sender not in epoch.members:
-        raise Unauthorized(f"a {sealed.type} for group {epoch.group!r} by somebody who is no member of it")
+        raise Unauthorized(f"a {sealed.type} for group {epoch.group!r} was sealed by a key that is not a member")
     if not verified(sealed.sender, _signed(sealed, context), sealed.signature):
         who = public_nkey(sealed.sender)
-        raise Unauthorized(f"a sealed {sealed.type} is not signed by {who}: altered, or of another context")
+        raise Unauthorized(
+            f"a sealed {sealed.type} is not signed by {who}. It was altered, or has a different context."
+        )
     return decrypted(sealed, kind, context, epoch.key)
 
 
@@ -63,24 +68,24 @@ def _signed(sealed: Sealed, context: str) -> bytes:
     return SIGNED + hashlib.sha256(bound(parts)).digest()
 
 
-# -- epochs on their way -----------------------------------------------------------------------------------------------
+# -- key distribution --------------------------------------------------------------------------------------------------
 
 
 def context_of(epoch: Epoch, keeper: KeyPair, nonce: bytes = b"") -> str:
-    """The context of the keys in an announcement: the exact epoch."""
+    """Return the encryption context that binds the keys in an announcement to this exact epoch."""
     return _context(epoch_bytes(epoch.group, epoch.number, keeper.key, epoch.members, nonce))
 
 
 def handed(epoch: Epoch, keeper: KeyPair, to: bytes, context: str) -> Sealed:
-    """An epoch's key, encrypted for one member. It is valid only in the announcement of that context."""
+    """Encrypt an epoch's key for one member. The result is valid only in the announcement with this context."""
     return seal(EpochKey(key=epoch.key), to=to, sender=keeper, context=context)
 
 
 def announced(epoch: Epoch, keeper: KeyPair, keys: Sequence[Sealed], nonce: bytes = b"") -> GroupEpoch:
-    """The announcement of an epoch: its members in the clear, and its key, encrypted for each (`handed`).
+    """Build the announcement of an epoch, with its members in plain text and the encrypted keys from `handed`.
 
     Args:
-        nonce: of the request that this answers.
+        nonce: The nonce of the request that this announcement answers.
     """
     signed = epoch_bytes(epoch.group, epoch.number, keeper.key, epoch.members, nonce)
     return GroupEpoch(
@@ -95,14 +100,14 @@ def announced(epoch: Epoch, keeper: KeyPair, keys: Sequence[Sealed], nonce: byte
 
 
 def taken(told: GroupEpoch, keeper: bytes, pair: KeyPair, members: int) -> Epoch | None:
-    """The epoch and its key, if the announcement has one for this key pair; else None.
+    """Return the epoch and its key from an announcement, or None if it has no key for this key pair.
 
     Args:
-        keeper: the keeper's public key.
-        members: of a group, at most.
+        keeper: The keeper's public key.
+        members: The maximum number of members.
 
     Raises:
-        Unauthorized: it is not the keeper's, or was altered.
+        Unauthorized: The announcement is not from the keeper, or was altered.
     """
     roster = frozenset(told.members)
     if len(told.members) > members or any(len(key) != KEY_BYTES for key in roster):
@@ -124,17 +129,22 @@ def _context(signed: bytes) -> str:
 
 
 def sealed_key(key: bytes, *, epoch: Epoch, sender: KeyPair) -> bytes:
-    """Encrypts a key for each member of an epoch."""
+    """Encrypt a content key for each member of an epoch.
+
+    A group's key is forgotten soon after it is replaced, but content is read for years. The content key is therefore
+    encrypted for each member's own key pair. The current members can read the content forever, whatever happens to the
+    group. Later members cannot read it, just as they cannot read earlier messages.
+    """
     context = _content_context(epoch.group)
     keys = (seal(EpochKey(key=key), to=member, sender=sender, context=context) for member in sorted(epoch.members))
     return bound(each.SerializeToString() for each in keys)
 
 
 def unsealed_key(sealed: bytes, *, group: str, pair: KeyPair) -> bytes | None:
-    """The key, if it was encrypted for this key pair, too; else None.
+    """Decrypt a content key, or return None if it was not encrypted for this key pair.
 
     Raises:
-        Unauthorized: it was altered, or is none.
+        Unauthorized: The data is altered or invalid.
     """
     at = 0
     while at < len(sealed):

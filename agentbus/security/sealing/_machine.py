@@ -1,8 +1,7 @@
-"""A group's keys: the keeper's side, `GroupKeys`, and a member's side, `KeyRing`. Pure.
+"""The state machines for a group's keys, `GroupKeys` on the keeper and `KeyRing` on a member, and their settings.
 
-An *epoch* is one version of the key, with its members. Invariants: each change of the membership makes a new key, which
-only the members get; the number of the epoch never falls, neither at the keeper nor at a member; a replaced key is
-forgotten after `keep_s`.
+An *epoch* is one version of the key, with its members. Each membership change creates a new key, which only the members
+receive. The epoch number never decreases on the keeper or on a member. A replaced key is forgotten after `keep_s`.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ class GroupConfig:
     """Settings of a group and its keys.
 
     Attributes:
-        keep_s: seconds for which a replaced key still decrypts messages that were on their way.
-        kept: how many replaced keys are kept.
-        members: the largest group.
-        ask_s: seconds after which a member without a key asks for it again.
-        tell_s: seconds between two announcements of the current key's version. A member that has missed it asks for the
+        keep_s: Seconds for which a replaced key still decrypts messages that were in transit.
+        kept: How many replaced keys are kept.
+        members: The maximum number of members.
+        ask_s: Seconds after which a member without a key asks for it again.
+        tell_s: Seconds between two announcements of the current key's version. A member that has missed it asks for the
             key.
     """
 
@@ -46,14 +45,14 @@ class GroupConfig:
 
 
 class GroupKeys:
-    """The keys of one group, as its keeper has them.
+    """The keeper's state machine, which creates a new group key for each membership change.
 
     Args:
-        group: its name.
-        first: the number of the first epoch: above all numbers that the keeper used before its restart. Microseconds
-            since 1970 are.
-        new_key: returns 32 random bytes that nobody can guess.
-        config: the settings.
+        group: The group's name.
+        first: The number of the first epoch. It must exceed all numbers that the keeper used before a restart, as
+            microseconds since 1970 do.
+        new_key: Returns 32 random bytes that nobody can guess.
+        config: The settings.
     """
 
     def __init__(
@@ -85,11 +84,11 @@ class GroupKeys:
 
 
 class KeyRing:
-    """The keys of one group, as a member knows them.
+    """A member's state machine, which holds the current and the recently replaced keys of one group.
 
     Args:
-        group: its name.
-        config: the settings.
+        group: The group's name.
+        config: The settings.
     """
 
     def __init__(self, group: str, config: GroupConfig | None = None) -> None:
@@ -97,19 +96,19 @@ class KeyRing:
         self.out = False
         """Whether this member was removed from the group."""
         self.begun = False
-        """Whether any epoch is known: from then on older ones are refused."""
+        """Whether any epoch is known. Once one is known, older epochs are refused."""
         self._config = config or GroupConfig()
         self._newest = -1
         self._current: Epoch | None = None
-        self._replaced: OrderedDict[int, tuple[float, Epoch]] = OrderedDict()  # with when it is forgotten
+        self._replaced: OrderedDict[int, tuple[float, Epoch]] = OrderedDict()  # Each with its expiry time.
 
     @property
     def current(self) -> Epoch | None:
-        """The key to encrypt with; None while this is no member, as far as it knows."""
+        """The epoch to encrypt with, or None while this node is not known to be a member."""
         return self._current
 
     def get(self, number: int, now: float) -> Epoch | None:
-        """An epoch whose key still decrypts."""
+        """Return the epoch with this number, if its key is still kept."""
         self._forget(now)
         if self._current is not None and self._current.number == number:
             return self._current
@@ -121,7 +120,7 @@ class KeyRing:
         return next((until_s for until_s, _ in self._replaced.values()), None)
 
     def handle(self, event: Learned | LeftOut | Tick, now: float) -> list[Refusal]:
-        """Takes in the keeper's announcement, whose signature was verified."""
+        """Apply a keeper's announcement whose signature has been verified, or a tick."""
         self._forget(now)
         if isinstance(event, Learned):
             return self._learned(event.epoch, now)
@@ -135,7 +134,7 @@ class KeyRing:
             return [Refusal(Why.OTHER_GROUP, f"a key of group {epoch.group!r}, not of {self.group!r}")]
         if self._current is not None and epoch.number == self._current.number:
             if epoch == self._current:
-                return []  # told again
+                return []  # The announcement is a repetition.
             return [Refusal(Why.ANOTHER_KEY, f"epoch {epoch.number} of group {self.group!r} has another key already")]
         if epoch.number <= self._newest:
             return [Refusal(Why.OLD, f"epoch {epoch.number} of group {self.group!r} is over: {self._newest} has begun")]

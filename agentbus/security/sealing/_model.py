@@ -1,4 +1,4 @@
-"""Group keys and their versions (epochs): frozen values."""
+"""The immutable values, events and effects of group keys."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ class Epoch:
     """One version of a group's key, and the members that have it.
 
     Attributes:
-        group: the group's name.
-        number: grows with each epoch.
-        members: their Ed25519 public keys.
+        group: The group's name.
+        number: Grows with each epoch.
+        members: Their Ed25519 public keys.
         key: 32 random bytes; never shown.
     """
 
@@ -24,7 +24,7 @@ class Epoch:
 
 
 class Why(Enum):
-    """Why something changes nothing."""
+    """The reason for refusing an event."""
 
     OTHER_GROUP = "of another group"
     TOO_MANY = "too many members"
@@ -38,35 +38,35 @@ class Why(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """To the keeper: the group's members."""
+    """Event for the keeper: these are the group's members."""
 
     keys: frozenset[bytes]
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """To the keeper: a member asks for the key of this moment."""
+    """Event for the keeper: a member requests the current key."""
 
     member: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Learned:
-    """To a member: an epoch and its key, from the keeper."""
+    """Event for a member: the keeper has sent an epoch and its key."""
 
     epoch: Epoch
 
 
 @dataclass(frozen=True, slots=True)
 class LeftOut:
-    """To a member: an epoch has begun without it."""
+    """Event for a member: an epoch has started without this member."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """To a member: time has passed."""
+    """Event for a member: time has passed."""
 
 
 # -- effects -----------------------------------------------------------------------------------------------------------

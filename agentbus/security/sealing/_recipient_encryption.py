@@ -1,9 +1,9 @@
 """Encryption for one recipient: X25519 between two identities, then XChaCha20-Poly1305.
 
 Both Ed25519 identity keys are converted to X25519, so nobody needs a second key. The message's key is
-BLAKE2b-256(X25519(sender, recipient), sender, recipient). Only these two can compute it. So the recipient knows the
-sender, and can't prove it to others. There is no forward secrecy: a stolen key decrypts all earlier messages to it and
-by it.
+BLAKE2b-256(X25519(sender, recipient), sender, recipient). Only these two can compute it, so the recipient can
+authenticate the sender, but cannot prove the sender to others. There is no forward secrecy: a stolen key decrypts all
+earlier messages to and from its owner.
 
 Reference: libsodium, `crypto_sign_ed25519_pk_to_curve25519`, `crypto_kx` (the order of what is hashed),
 `crypto_aead_xchacha20poly1305_ietf`; draft-irtf-cfrg-xchacha.
@@ -34,10 +34,10 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
     """Encrypts a message for one recipient.
 
     Args:
-        to: the recipient's Ed25519 public key, 32 bytes.
-        sender: the sender's key pair; the recipient will know who it was.
-        context: a text that both know, for example a job's id. The message can be decrypted only with the same text,
-            which does not travel.
+        to: The recipient's Ed25519 public key, 32 bytes.
+        sender: The sender's key pair; the recipient will know who it was.
+        context: A string that both sides know, such as a job's id. It is not sent, and decryption needs the same
+            string.
 
     Raises:
         Unauthorized: `to` is not a valid Ed25519 key.
@@ -48,16 +48,16 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
 
 
 def unseal(sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None = None, context: str = "") -> M:
-    """Decrypts a message to this key pair. Afterwards ``sealed.sender`` is proven.
+    """Decrypt a message for this key pair. Afterwards, ``sealed.sender`` is authenticated.
 
     Args:
-        kind: the type that it must have.
-        sender: the public key that it must be from; None: any, and the caller checks ``sealed.sender``.
-        context: the same text as for `seal`.
+        kind: The expected message type.
+        sender: The expected sender's public key. With None, the caller must check ``sealed.sender``.
+        context: The same string as for `seal`.
 
     Raises:
-        Unauthorized: it is not for this key, of another type or sender, altered, or of another context.
-        SchemaMismatch: its content can't be read as that type.
+        Unauthorized: The message was altered, or has a different recipient, type, sender or context.
+        SchemaMismatch: Its content can't be read as that type.
     """
     if sealed.group or sealed.to != pair.key:
         whom = f"group {sealed.group!r}" if sealed.group else "another"
@@ -82,12 +82,12 @@ def decrypted(sealed: Sealed, kind: type[M], context: str, key: bytes) -> M:
         payload = crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.body, header(sealed, context), sealed.nonce, key)
     except (CryptoError, ValueError, TypeError):
         raise Unauthorized(
-            f"a sealed {sealed.type} can't be opened: it was altered, or is of another sender or context"
+            f"a sealed {sealed.type} can't be opened: it was altered, or has a different sender or context"
         ) from None
     try:
         return kind.FromString(payload)
     except DecodeError as error:
-        raise SchemaMismatch(f"the content is no {sealed.type}: {error}") from None
+        raise SchemaMismatch(f"the content is not a {sealed.type}: {error}") from None
 
 
 def _key_between(mine: KeyPair, other: bytes, sender: bytes, to: bytes) -> bytes:

@@ -34,21 +34,21 @@ from ._model import Asked, Effect, Epoch, Hand, Learned, LeftOut, Members, Refus
 M = TypeVar("M", bound=Message)
 NONCE_BYTES = 16
 AT_ONCE = 16
-"""Keys that are encrypted in one turn of the event loop."""
+"""The number of keys that are encrypted in one loop iteration."""
 RESUME = Supervision(on_failure="resume")
 
 
 class GroupKeeper(Agent):
-    """Keeps a group's key, and changes it whenever somebody joins or leaves.
+    """Manages a group's key, and rotates it whenever a member joins or leaves.
 
     Args:
-        group: its name.
-        pair: the keeper's key pair; members accept only keys that it has signed.
-        members: the first members, as public NKEYs.
-        config: the settings.
+        group: The group's name.
+        pair: The keeper's key pair; members accept only keys that it has signed.
+        members: The first members, as public NKEYs.
+        config: The settings.
 
     Raises:
-        ConfigurationError: a name or a key that is none, or too many members.
+        ConfigurationError: A name or a key is not valid, or there are too many members.
     """
 
     version = "1.0.0"
@@ -69,8 +69,8 @@ class GroupKeeper(Agent):
         """Sets the group's members, as public NKEYs. Any change makes a new key.
 
         Raises:
-            ConfigurationError: a key that is none, or too many members. Nothing has changed.
-            NotConnected: the new key could not be sent; members that ask get it.
+            ConfigurationError: A key is not valid, or there are too many members. Nothing has changed.
+            NotConnected: The new key could not be sent; members that ask get it.
         """
         self._wanted = self._checked(members)
         if self._keys is not None and self._ctx is not None:
@@ -87,7 +87,7 @@ class GroupKeeper(Agent):
         self._ctx = ctx
         first = int(ctx.clock() * 1e6)
         self._keys = GroupKeys(self.group, first=first, new_key=lambda: os.urandom(KEY_BYTES), config=self.config)
-        with suppress(NotConnected):  # members ask
+        with suppress(NotConnected):  # Members will request the key.
             await self._hand(self._keys.handle(Members(self._wanted), ctx.now()), ctx)
 
     @every(0.5)
@@ -100,7 +100,7 @@ class GroupKeeper(Agent):
 
     @on(GroupKeyRequest, mailbox=1024, overflow="drop_oldest")
     async def be_asked(self, request: GroupKeyRequest, ctx: Context) -> None:
-        """Answers a request for the key: members get the key, others the list of members."""
+        """Answer a key request. Members receive the key, and others receive only the list of members."""
         if self._keys is None or request.group != self.group:
             return
         effects = self._keys.handle(Asked(request.member), ctx.now())
@@ -110,7 +110,7 @@ class GroupKeeper(Agent):
 
     def _checked(self, members: Collection[str]) -> frozenset[bytes]:
         if isinstance(members, str):
-            raise ConfigurationError("members: give a list of public NKEYs, not one text")
+            raise ConfigurationError("members: give a list of public NKEYs, not a single string")
         keys = frozenset(key_of(member) for member in members)
         if len(keys) > self.config.members:
             allowed = f"{self.config.members} are allowed: GroupConfig(members=...)"
@@ -124,7 +124,7 @@ class GroupKeeper(Agent):
                 for member in sorted(effect.to):
                     keys.append(handed(effect.epoch, self._pair, member, context))
                     if not len(keys) % AT_ONCE:
-                        await asyncio.sleep(0)  # others have their turn
+                        await asyncio.sleep(0)  # Let other tasks run.
                 told = announced(effect.epoch, self._pair, keys, nonce)
                 await (self._ctx or ctx).publish(told, topic=self.group)
                 if not nonce:
@@ -135,10 +135,10 @@ class GroupMember(Agent):
     """Holds a group's key while the keeper counts it as a member, and encrypts and decrypts with it.
 
     Args:
-        group: its name.
-        pair: the member's key pair.
-        keeper: the public NKEY of the group's keeper.
-        config: the settings; all of a group should have the same.
+        group: The group's name.
+        pair: The member's key pair.
+        keeper: The public NKEY of the group's keeper.
+        config: The settings; they should be the same for the whole group.
     """
 
     version = "1.0.0"
@@ -156,31 +156,35 @@ class GroupMember(Agent):
         self._wanting = False
         self._news = asyncio.Event()
 
-    # -- what this node's other agents call ------------------------------------------------------------------------
+    # -- for other agents of this node ---------------------------------------------------------------------------------
 
     def seal(self, message: Message, *, context: str = "") -> Sealed:
         """Encrypts a message for the group's current members.
 
         Raises:
-            Unauthorized: no key: not a member, or not told yet (`ready`).
+            Unauthorized: This node is not a member, or has not received the key yet (see `ready`).
         """
         return seal_for_group(message, epoch=self._current(), sender=self._pair, context=context)
 
     def _current(self) -> Epoch:
         epoch = self._ring.current
         if epoch is None:
-            why = "left out of it" if self._ring.out else "not told its key yet: await ready()"
+            why = (
+                "it was left out of the group"
+                if self._ring.out
+                else "the key has not arrived yet. Use await ready() first."
+            )
             raise Unauthorized(f"{self._pair.public} can't seal for group {self.group!r}: {why}")
         return epoch
 
     def unseal(self, sealed: Sealed, kind: type[M], *, context: str = "") -> M:
-        """Decrypts a member's message. Afterwards ``sealed.sender`` is proven.
+        """Decrypt a member's message. Afterwards, ``sealed.sender`` is authenticated.
 
         Raises:
-            Unauthorized: it is not of this group, of an epoch that is over or not known, not by a member, of another
-                type or context, or altered. If its epoch is newer than the known one, the key is requested: try again
-                later.
-            SchemaMismatch: its sender has sealed bytes that are none of the type.
+            Unauthorized: The message was altered, is not from a member, has a different group, type or context, or its
+                epoch has expired or is unknown. If the epoch is newer than the known epoch, the key is requested, and
+                you can try again later.
+            SchemaMismatch: The decrypted bytes are not a message of this type.
         """
         if sealed.group != self.group:
             raise Unauthorized(f"a {sealed.type} that is not sealed for group {self.group!r}")
@@ -189,19 +193,20 @@ class GroupMember(Agent):
             current = self._ring.current
             self._wanting = current is None or sealed.epoch > current.number
             if self._ring.out:
-                raise Unauthorized(f"a {sealed.type} for group {self.group!r}: this node is a member no more")
+                raise Unauthorized(f"a {sealed.type} for group {self.group!r}: this node is no longer a member")
             when = "not known yet" if self._wanting else "over"
             raise Unauthorized(f"a {sealed.type} for group {self.group!r}: its epoch {sealed.epoch} is {when}")
         return unseal_in_group(sealed, kind, epoch, context=context)
 
     def seal_content_key(self, key: bytes) -> bytes:
-        """Encrypts a key of content for the group's current members; ``content.put(..., group=)`` calls it. Raises as
-        `seal`."""
+        """Encrypt a content key for the current members, for ``content.put(..., group=)``. Raises as `seal`."""
         return sealed_key(key, epoch=self._current(), sender=self._pair)
 
     def unseal_content_key(self, group: str, sealed: bytes) -> bytes | None:
-        """Decrypts a key of content; None if this was no member of the group then. Raises `Unauthorized`: it was
-        altered."""
+        """Decrypt a content key that was encrypted for a group.
+
+        Returns None if this key pair was not a member at that time. Raises `Unauthorized` if the data was altered.
+        """
         return unsealed_key(sealed, group=group, pair=self._pair)
 
     async def ready(self, *, timeout_s: float = 5.0) -> int:
@@ -220,7 +225,7 @@ class GroupMember(Agent):
 
     @on_start
     async def begin(self, ctx: Context) -> None:
-        """From now on the keeper is heard."""
+        """Start requesting the group's key."""
         self._ctx = ctx
         self._wanting = True
 
@@ -231,7 +236,7 @@ class GroupMember(Agent):
         if self._wanting and ctx.now() - self._asked_s >= self.config.ask_s:
             self._asked_s = ctx.now()
             request = GroupKeyRequest(group=self.group, member=self._pair.key, nonce=self._nonce)
-            with suppress(NotConnected):  # the next time
+            with suppress(NotConnected):  # The next poll asks again.
                 await ctx.publish(request, topic=self.group)
 
     @on(GroupEpoch, mailbox=64, overflow="drop_oldest")
@@ -241,7 +246,7 @@ class GroupMember(Agent):
             return
         epoch = taken(told, self._keeper, self._pair, self.config.members)
         if not self._ring.begun and told.nonce != self._nonce:
-            self._wanting = True  # it may be told again, from long ago: the first word has to be an answer
+            self._wanting = True  # This could be an old replay, so the first key must answer our own request.
         elif epoch is not None:
             for refusal in self._ring.handle(Learned(epoch), ctx.now()):
                 ctx.log.warning("a group's key was refused", group=self.group, why=refusal.text)
@@ -251,7 +256,7 @@ class GroupMember(Agent):
             self._ring.handle(LeftOut(told.epoch), ctx.now())
             self._wanting = self._ring.current is None and not self._ring.out
         elif self._ring.current is None or told.epoch > self._ring.current.number:
-            self._wanting = True  # handed to another; this one was missed
+            self._wanting = True  # We missed this epoch, and this announcement is for another member.
 
     def _now(self) -> float:
         if self._ctx is None:

@@ -161,7 +161,7 @@ async def test_what_must_not_count_does_not(where: tuple[str, ...], tmp_path: Pa
             agentbus("approve", "yes", other.id, *where, "--key", str(tmp_path / "mallory.nk")),
         )
         assert (again.status, f"no call '{one.id}' waits: it was decided" in again.err) == (1, True)
-        assert (forged.status, "Unauthorized" in forged.err, "none of the approvers" in forged.err) == (1, True, True)
+        assert (forged.status, "Unauthorized" in forged.err, "not an approver" in forged.err) == (1, True, True)
         assert len(till.paid) == 1
         for call in (paid, unpaid):
             call.cancel()

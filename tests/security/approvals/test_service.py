@@ -128,7 +128,7 @@ def test_what_must_not_count_is_refused_by_name() -> None:
         await sim.sleep(1)
         (where, one), (_, other) = await waiting(client)
         # somebody else's key; a signature by another than it comes with
-        assert "none of the approvers" in (await say(client, where, one, pair=MALLORY)).text
+        assert "not an approver" in (await say(client, where, one, pair=MALLORY)).text
         signed = AnswerRequest(signed=bytes(64) + b"x", key=ANNA.key)
         assert (await hand(client, signed)).error == "Unauthorized"
         # a yes to one call, handed in for another, and for another payload
@@ -142,7 +142,7 @@ def test_what_must_not_count_is_refused_by_name() -> None:
         moved.message_id = other.message_id
         assert (await say(client, where, moved)).text.endswith("another payload_sha256")
         # a clock that is wrong
-        assert "set the clock right" in (await say(client, where, one, at_us=1)).text
+        assert "Check your clock" in (await say(client, where, one, at_us=1)).text
         assert not first.done()
         assert not second.done()
         # the good one counts, once
@@ -539,7 +539,7 @@ def test_an_approval_has_a_name(approval: Any) -> None:
         ({}, "nobody could approve anything"),
         ({"issuers": {ANNA.key: "worker"}}, "nobody could approve anything"),
         ({"approvers": ["nonsense"]}, "not the public NKEY"),
-        ({"approvers": ANNA.public}, "not one text"),
+        ({"approvers": ANNA.public}, "not a single string"),
     ],
 )
 def test_a_desk_at_which_nobody_could_answer_is_refused(options: Any, says: str) -> None:

@@ -81,7 +81,7 @@ async def test_servers_show_the_new_certificate_and_clients_stay(worlds: Worlds,
 
 async def test_a_server_that_can_not_take_it_is_named(world: World) -> None:
     (world.realm.server() / "server.conf").write_text("nonsense: {\n")
-    with pytest.raises(ServerFailed, match="server plant-1 goes on as it was"):
+    with pytest.raises(ServerFailed, match="server plant-1 could not reload"):
         await reload(world.realm, int(time.time()))
 
 

@@ -159,7 +159,7 @@ async def test_one_server_becomes_three_with_all_its_data(worlds: Worlds) -> Non
         entry = await plans.get("worker.49")
         assert entry is not None
         assert entry.value == b"49"
-    with pytest.raises(ConfigurationError, match="only one alone"):
+    with pytest.raises(ConfigurationError, match="Only a single server"):
         await grow(world.realm, 3, (), int(time.time()))
 
 

@@ -247,7 +247,7 @@ async def test_a_fork_is_kept_as_evidence_and_told(world: World, caplog: pytest.
         await until(lambda: member.electorate.forks, "seen")
         assert member.electorate.forks[0] == (member.electorate.signed, forged)
         assert voters(member) == {"member"}
-    assert "two voter sets that exclude each other" in caplog.text
+    assert "two conflicting voter sets" in caplog.text
 
 
 @pytest.mark.parametrize("by", ["agent", "another role", "stranger"])
@@ -306,7 +306,7 @@ async def test_a_quorum_a_puzzle_and_a_token_let_newcomers_in(worlds: Worlds) ->
                 on_puzzle=lambda puzzle: puzzles.append(puzzle.bits),
             )  # fmt: skip
             soft = replace(vouched(desk, hall)(wanted), max_bits=7)
-            with pytest.raises(Refused, match="a puzzle of 8 bits: no more than 7"):
+            with pytest.raises(Refused, match="a puzzle of 8 bits, but this node solves at most 7"):
                 await join(asking, joiner, pair, wanted, soft, time.time())
         assert puzzles == [8]
         seat = Identity(held).electorate.seat_of("new")

@@ -237,8 +237,8 @@ def test_who_is_enrolled_is_enrolled_anew() -> None:
 @pytest.mark.parametrize(
     ("other", "why"),
     [
-        ({"role": "operator"}, "not enrolled anew as anything else"),
-        ({"node": "gate"}, "not enrolled anew as anything else"),
+        ({"role": "operator"}, "cannot change its name or role"),
+        ({"node": "gate"}, "cannot change its name or role"),
         ({"names": ("door", "safe")}, "names that it was not enrolled for"),
         ({"names": ("*",)}, "names that it was not enrolled for"),
         ({"jobs": ("press",)}, "jobs that it was not enrolled for"),
@@ -300,9 +300,9 @@ def test_an_operator_is_not_enrolled_anew_after_its_end() -> None:
 def test_a_new_key_is_signed_for_by_the_former() -> None:
     office = Office()
     held = office.join()
-    with pytest.raises(Unauthorized, match="the former one has to sign"):
+    with pytest.raises(Unauthorized, match="the former key must also sign"):
         office.renew(held, OTHER)
-    with pytest.raises(Unauthorized, match="the former one has to sign"):
+    with pytest.raises(Unauthorized, match="the former key must also sign"):
         office.renew(held, OTHER, former=KeyPair(b"\5" * 32))
     moved = office.renew(held, OTHER, former=PAIR)
     assert decode(moved.jwt)["sub"] == OTHER.public
@@ -592,12 +592,12 @@ def test_a_puzzle_is_told_and_its_solution_counts_once_for_one_key_in_time() -> 
     with pytest.raises(Refused, match="good for 120 s"):
         office.ask(office.come(late, Proofs(solution=solution)), NOW + 120)
     other = office.wish(OTHER, node="gate")
-    with pytest.raises(Refused, match="not one of this enroller's, for this key"):
+    with pytest.raises(Refused, match="has not issued the puzzle for this key"):
         office.ask(office.come(other, Proofs(solution=solution), OTHER))
     office.ask(office.come(office.wish(), Proofs(solution=solution)))
     with pytest.raises(Refused, match="has been used"):
         office.ask(office.come(office.wish(), Proofs(solution=solution)))
-    with pytest.raises(Refused, match="not one of this enroller's"):  # it was started again
+    with pytest.raises(Refused, match="has not issued the puzzle"):  # it was started again
         Office(Puzzle(8, b"t" * 16)).ask(office.come(office.wish(), Proofs(solution=solution)))
 
 
@@ -649,7 +649,7 @@ def test_a_token_that_has_expired_is_forged_or_is_of_a_taken_name() -> None:
     office = Gate()
     with pytest.raises(Refused, match="expired"):
         office.enter(now_s=NOW + 100)
-    with pytest.raises(Refused, match="no token of this realm"):
+    with pytest.raises(Refused, match="does not know the token"):
         office.enter(ticket=OTHER)
     office.register.put(Member(key=OTHER.key, node="hall", until_s=NOW + 50))
     with pytest.raises(Refused, match="enrolled with another key, until 50 s"):

@@ -64,7 +64,7 @@ async def test_credentials_of_another_node_are_not_taken(world: World) -> None:
 
 def test_an_enrolment_of_another_key_is_not_loaded(world: World, tmp_path: Path) -> None:
     replace(world.credentials("hall"), pair=KeyPair.create()).save(tmp_path / "id")
-    with pytest.raises(ConfigurationError, match="its enrolment is another's"):
+    with pytest.raises(ConfigurationError, match="for a different key or realm"):
         Credentials.load(tmp_path / "id")
 
 

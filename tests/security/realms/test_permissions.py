@@ -203,7 +203,7 @@ def test_names_that_are_none(wrong: dict[str, object]) -> None:
     ],
 )
 def test_a_bucket_that_is_another_is_refused(twice: dict[str, object]) -> None:
-    with pytest.raises(ConfigurationError, match="two have one name"):
+    with pytest.raises(ConfigurationError, match="have the same name"):
         Layout(realm="plant", **twice)  # type: ignore[arg-type]
 
 

@@ -212,7 +212,7 @@ async def test_a_file_that_has_expired_within_the_last_week_is_renewed_at_the_st
             enrolled = identities[node].credentials.enrolled
             assert enrolled.expires_s - enrolled.issued_s == 600, "as it wants it"
         for identity in (identities["before"], desk):
-            with pytest.raises(Unauthorized, match="has expired: agentbus identity enroll it again"):
+            with pytest.raises(Unauthorized, match=r"has expired\. Run agentbus identity enroll again"):
                 await Node(identity=identity).start()
 
 

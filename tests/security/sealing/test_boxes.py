@@ -88,7 +88,7 @@ def test_what_was_sealed_may_still_be_nonsense() -> None:
     lie = Sealed(sender=ANNA.key, to=BERT.key, type=Reading.DESCRIPTOR.full_name, nonce=bytes(24))
     key = boxes._key_between(ANNA, BERT.key, ANNA.key, BERT.key)
     lie.body = boxes.encrypted(BytesValue(value=b"\xff"), lie, "", key)
-    with pytest.raises(SchemaMismatch, match="the content is no"):
+    with pytest.raises(SchemaMismatch, match="the content is not a"):
         unseal(lie, Reading, BERT)
 
 
@@ -96,7 +96,7 @@ def test_what_was_sealed_may_still_be_nonsense() -> None:
     "key", [b"", bytes(32), b"\x01" + bytes(31), bytes(31), b"\xff" * 32], ids=lambda k: k.hex()[:4]
 )
 def test_what_is_no_key_gets_nothing(key: bytes) -> None:
-    with pytest.raises(Unauthorized, match="no Ed25519 public key"):
+    with pytest.raises(Unauthorized, match="not a valid Ed25519 public key"):
         seal(SECRET, to=key, sender=ANNA)
     with pytest.raises(Unauthorized):
         unseal(Sealed(sender=key, to=BERT.key, type=Reading.DESCRIPTOR.full_name), Reading, BERT)

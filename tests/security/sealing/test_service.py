@@ -111,7 +111,7 @@ def test_who_left_opens_nothing_after_and_who_joined_nothing_before() -> None:
         with pytest.raises(Unauthorized, match="is over"):
             world.teams["carl"].unseal(before, Reading)
         # who left, what came after; what was under way it may still open, for a while
-        with pytest.raises(Unauthorized, match="a member no more"):
+        with pytest.raises(Unauthorized, match="no longer a member"):
             world.teams["bert"].unseal(after, Reading)
         assert world.teams["bert"].unseal(before, Reading) == SECRET
         await sim.sleep(31)
@@ -198,7 +198,7 @@ def test_an_epoch_from_long_ago_is_not_believed_by_who_has_just_begun() -> None:
         for body in old:
             spy.transport.send(pattern, body)
         await sim.sleep(5)
-        with pytest.raises(Unauthorized, match="not told its key yet"):
+        with pytest.raises(Unauthorized, match="the key has not arrived yet"):
             team.seal(SECRET)
         await sim.restart("keeper")
 
@@ -234,7 +234,7 @@ def test_a_member_of_one_group_is_none_of_another() -> None:
     [
         (lambda: GroupKeeper("a b", KEEPER), "group 'a b'"),
         (lambda: GroupKeeper("team", KEEPER, ["nonsense"]), "public NKEY"),
-        (lambda: GroupKeeper("team", KEEPER, ANNA.public), "not one text"),
+        (lambda: GroupKeeper("team", KEEPER, ANNA.public), "not a single string"),
         (
             lambda: GroupKeeper("team", KEEPER, [ANNA.public, BERT.public], config=GroupConfig(members=1)),
             "2 members, 1 are allowed",
