@@ -43,7 +43,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
+class OwnershipView:
     """A worker's current view of the job.
 
     Attributes:
@@ -93,7 +93,7 @@ class Ownership:
         """Return the time of the next decision."""
         return self._due_s
 
-    def handle(self, look: Look, now: float) -> list[Effect]:
+    def handle(self, look: OwnershipView, now: float) -> list[Effect]:
         """Decide which leases to acquire and which to release, given the view at time `now`."""
         self._due_s = now + self._config.decide_s
         self._notice(look, now)
@@ -156,14 +156,14 @@ class Ownership:
             [Drop(shard=shard, reason="other workers rank higher")] if self._wants.pop(shard, None) is not None else []
         )
 
-    def _drop_all(self, look: Look) -> list[Effect]:
+    def _drop_all(self, look: OwnershipView) -> list[Effect]:
         shards = sorted({*look.held, *self._wants})
         self._wants.clear()
         return [Drop(shard=shard, reason="this worker may not hold shards") for shard in shards]
 
     # -- living workers --------------------------------------------------------------------------------------------
 
-    def _notice(self, look: Look, now: float) -> None:
+    def _notice(self, look: OwnershipView, now: float) -> None:
         if now - self._looked_s > self._config.settle_s:
             self._since.clear()  # this worker was paused, and has not observed the others
         self._looked_s = now

@@ -111,7 +111,7 @@ class Fenced(AgentBusError):
     """This worker must drop the shard, because it is quarantined or another worker has a later claim."""
 
 
-class Holding(Generic[S]):
+class ShardProcessor(Generic[S]):
     """Claims one shard, and commits its segments for as long as this worker holds the lease.
 
     Args:

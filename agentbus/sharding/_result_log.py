@@ -23,7 +23,7 @@ from ._model import Attest, Claim, Entry, Segment
 
 
 @dataclass(slots=True, kw_only=True)
-class Link:
+class LiveSegment:
     """The in-memory summary of a live segment.
 
     Attributes:
@@ -74,17 +74,17 @@ class ShardLog:
 
     def __init__(self) -> None:
         self.claim: Claim | None = None
-        self.links: list[Link] = []
+        self.links: list[LiveSegment] = []
         self.last = 0
         self.void = 0
         self.ignored = 0
         self.committed = 0
         self.holders: dict[int, Claim] = {}
-        self._by_sequence: dict[int, Link] = {}
-        self._by_author: dict[PeerId, dict[int, Link]] = {}
+        self._by_sequence: dict[int, LiveSegment] = {}
+        self._by_author: dict[PeerId, dict[int, LiveSegment]] = {}
 
     @property
-    def tip(self) -> Link | None:
+    def tip(self) -> LiveSegment | None:
         """The last live segment."""
         return self.links[-1] if self.links else None
 
@@ -103,7 +103,7 @@ class ShardLog:
         """The holder's fencing token, or 0."""
         return self.claim.token if self.claim else 0
 
-    def link(self, sequence: int) -> Link | None:
+    def link(self, sequence: int) -> LiveSegment | None:
         """Return the segment with this sequence number if it is live."""
         return self._by_sequence.get(sequence)
 
@@ -151,7 +151,7 @@ class ShardLog:
             return False
         if any(later <= earlier for earlier, later in pairwise(inputs)):
             return False
-        link = Link(
+        link = LiveSegment(
             sequence=sequence,
             previous=segment.previous,
             author=claim.holder,

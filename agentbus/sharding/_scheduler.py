@@ -19,12 +19,12 @@ from ..storage.leases import Holder, Leases
 from ..transports._interface import Consumption
 from ._codec import to_report
 from ._job_streams import Journal
-from ._machine import Candidate, Drop, Look, Ownership, Take
+from ._machine import Candidate, Drop, Ownership, OwnershipView, Take
 from ._model import Attest, Entry, Finding, Progress, Report, ShardConfig, ShardJob
-from ._processor import Fenced, Holding, Work
+from ._processor import Fenced, ShardProcessor, Work
 from ._result_log import ShardLog
-from ._spot_checker import Accusation, Inspector, Key
-from ._worker_view import Fleet
+from ._spot_checker import Accusation, Key, SpotChecker
+from ._worker_view import WorkerView
 
 S = TypeVar("S")
 
@@ -34,7 +34,7 @@ COUNT_S = 0.5
 """Seconds between two counts of all inputs."""
 
 
-class Desk(Generic[S]):
+class ShardScheduler(Generic[S]):
     """Starts and stops the processing of shards as one worker's leases come and go.
 
     Args:
@@ -59,14 +59,14 @@ class Desk(Generic[S]):
         self._job = job
         self._config = config
         self._me = PeerId(ctx.me, ctx.epoch)
-        self._fleet = Fleet(self._me, config, lambda: ctx.peers, standing)
+        self._fleet = WorkerView(self._me, config, lambda: ctx.peers, standing)
         self._journal = Journal(ctx.transport, ctx.realm, job, limits=config.limits, timeout_s=config.commit_s)
         self._logs = {shard: ShardLog() for shard in range(job.shards)}
         # Segments that this worker has found to be wrong or unusable.
         self._condemned: dict[int, set[int]] = {shard: set() for shard in range(job.shards)}
-        self._inspector = Inspector(work, ctx, self._journal, self._logs, self._fleet, config, accuse, self._condemn)
+        self._inspector = SpotChecker(work, ctx, self._journal, self._logs, self._fleet, config, accuse, self._condemn)
         self._ownership = Ownership(self._me, job, config, ctx.now() + config.report_s)
-        self._holdings: dict[int, tuple[Holding[S], asyncio.Task[None]]] = {}
+        self._holdings: dict[int, tuple[ShardProcessor[S], asyncio.Task[None]]] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._following: Consumption | None = None
         self._leases: Leases | None = None
@@ -177,7 +177,7 @@ class Desk(Generic[S]):
         held = frozenset(self._holdings)
         self._decided = True
         holders = {shard: log.claim.holder for shard, log in self._logs.items() if log.claim is not None}
-        look = Look(candidates=candidates, held=held, holders=holders)
+        look = OwnershipView(candidates=candidates, held=held, holders=holders)
         for effect in self._ownership.handle(look, now):
             lease = self._leases.lease(_key(effect.shard))
             match effect:
@@ -201,7 +201,7 @@ class Desk(Generic[S]):
         claimed_by_me = log.claim is not None and (log.claim.token, log.claim.holder) == (token, self._me)
         if log.token >= token and not claimed_by_me:
             token = log.token + 1  # the leases were deleted, and their revisions restarted
-        holding = Holding(
+        holding = ShardProcessor(
             shard,
             token,
             self._me,

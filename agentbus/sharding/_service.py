@@ -21,7 +21,7 @@ from ..faults import LYING, Fault, PeerEvent
 from ..peers import PeerId, StandingView
 from ._codec import ShardReport, ShardStatus, ShardStatusRequest, from_report, to_status
 from ._model import Finding, Progress, ShardConfig, ShardJob, parse_evidence
-from ._scheduler import Desk
+from ._scheduler import ShardScheduler
 
 TICK_S = 0.05
 """Seconds between ticks of the scheduler."""
@@ -55,7 +55,7 @@ class ShardWorker(Agent):
     config: ShardConfig = ShardConfig()
     standing: StandingView | None = None
     accuse: Accuse | None = None
-    _desk: Desk[Any] | None = None
+    _scheduler: ShardScheduler[Any] | None = None
 
     def __init__(
         self,
@@ -98,18 +98,18 @@ class ShardWorker(Agent):
     @property
     def held(self) -> tuple[int, ...]:
         """The shards that this worker holds."""
-        return self._desk.held if self._desk else ()
+        return self._scheduler.held if self._scheduler else ()
 
     def progress(self) -> list[Progress]:
         """The progress of each shard, as this worker knows it."""
-        return self._desk.progress() if self._desk else []
+        return self._scheduler.progress() if self._scheduler else []
 
     def lag_s(self) -> dict[int, float]:
         """Return the seconds since the last commit for each shard with waiting input, by this worker's clock.
 
         Compare these values to find slow workers. `Progress.holder` names the holder of each shard.
         """
-        return self._desk.lag_s() if self._desk else {}
+        return self._scheduler.lag_s() if self._scheduler else {}
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
         """Process an accused segment again. Return `CONFIRMED` if it is wrong and the accused worker committed it.
@@ -120,10 +120,10 @@ class ShardWorker(Agent):
             evidence: The segment, as ``job/shard/sequence``.
         """
         named = parse_evidence(evidence)
-        if self._desk is None or kind != LYING or named is None or named[0] != self.job.name:
+        if self._scheduler is None or kind != LYING or named is None or named[0] != self.job.name:
             return Finding.UNKNOWN
         with suppress(AgentBusError):
-            return await self._desk.reproduce(accused, named[1], named[2])
+            return await self._scheduler.reproduce(accused, named[1], named[2])
         return Finding.UNKNOWN
 
     # -- behaviors -------------------------------------------------------------------------------------------------
@@ -134,34 +134,34 @@ class ShardWorker(Agent):
             raise ConfigurationError(
                 f"{type(self).__name__}: set self.job to a ShardJob, or call super().__init__(job)"
             )
-        self._desk = Desk(self, ctx, self.job, self.config, self.standing, self._accuse)
-        await self._desk.open()
+        self._scheduler = ShardScheduler(self, ctx, self.job, self.config, self.standing, self._accuse)
+        await self._scheduler.open()
 
     @on_stop
     async def _stop_shards(self, ctx: Context) -> None:
-        if self._desk is not None:
-            await self._desk.close()
+        if self._scheduler is not None:
+            await self._scheduler.close()
 
     @every(TICK_S)
     async def _tick_shards(self, ctx: Context) -> None:
-        if self._desk is not None:
-            await self._desk.tick(ctx.now())
+        if self._scheduler is not None:
+            await self._scheduler.tick(ctx.now())
 
     @on(ShardReport, topic="*.*")
     async def _hear_worker(self, report: ShardReport, ctx: Context) -> None:
         said_by_itself = (report.agent, report.epoch) == (ctx.sender, ctx.sender_epoch)
-        if self._desk is not None and report.job == self.job.name and said_by_itself:
-            self._desk.heard(from_report(report), ctx.now())
+        if self._scheduler is not None and report.job == self.job.name and said_by_itself:
+            self._scheduler.heard(from_report(report), ctx.now())
 
     @on(PeerEvent, topic="{node}")
     async def _hear_peer(self, event: PeerEvent, ctx: Context) -> None:
-        if self._desk is not None:
-            self._desk.nudge()
+        if self._scheduler is not None:
+            self._scheduler.nudge()
 
     @on(Fault, topic="{node}")
     async def _hear_fault(self, fault: Fault, ctx: Context) -> None:
-        if self._desk is not None:
-            self._desk.nudge()
+        if self._scheduler is not None:
+            self._scheduler.nudge()
 
     @rpc(ShardStatusRequest, ShardStatus)
     async def _tell_shards(self, request: ShardStatusRequest, ctx: Context) -> ShardStatus:

@@ -23,15 +23,15 @@ from ..peers import PeerId
 from ._job_streams import Journal
 from ._model import Attest, Finding, Segment, ShardConfig, evidence_of
 from ._processor import Recomputation, Work
-from ._result_log import Link, ShardLog
-from ._worker_view import Fleet
+from ._result_log import LiveSegment, ShardLog
+from ._worker_view import WorkerView
 
 Key = tuple[int, int]
 """A shard, and the sequence number of a segment in its log."""
 
 
 @dataclass(slots=True)
-class Pending:
+class UnverifiedSegment:
     """A segment that is not verified yet."""
 
     author: PeerId
@@ -39,13 +39,13 @@ class Pending:
     finding: Finding | None = None
 
 
-class Checks:
+class SpotCheckQueue:
     """Chooses the segments to check, and their order. It does no I/O. `draw` returns a uniform number in [0, 1)."""
 
     def __init__(self, config: ShardConfig, draw: Callable[[], float]) -> None:
         self._config = config
         self._draw = draw
-        self._pending: dict[Key, Pending] = {}
+        self._pending: dict[Key, UnverifiedSegment] = {}
         self._queues: dict[PeerId, dict[Key, None]] = {}  # the next author comes first
         self._newest = True
 
@@ -59,7 +59,7 @@ class Checks:
 
     def seen(self, key: Key, author: PeerId, now: float) -> None:
         """Adds another worker's segment."""
-        self._pending.setdefault(key, Pending(author, now))
+        self._pending.setdefault(key, UnverifiedSegment(author, now))
 
     def settle(self, needed: Callable[[Key], bool], others: int, now: float) -> list[Key]:
         """Draw for the segments that are due, and return the wrong segments whose authors should be accused again.
@@ -129,7 +129,7 @@ Accusation = Callable[[PeerId, str, str], Awaitable[None]]
 """Called with the accused, its node, and the evidence."""
 
 
-class Inspector(Generic[S]):
+class SpotChecker(Generic[S]):
     """Runs the checks that `SpotCheckQueue` chooses, and publishes the attestations and accusations.
 
     Args:
@@ -149,7 +149,7 @@ class Inspector(Generic[S]):
         ctx: Context,
         journal: Journal,
         logs: Mapping[int, ShardLog],
-        fleet: Fleet,
+        fleet: WorkerView,
         config: ShardConfig,
         accuse: Accusation,
         give_up: Callable[[Key], None],
@@ -163,7 +163,7 @@ class Inspector(Generic[S]):
         self._accuse = accuse
         self._give_up = give_up
         self._recomputation = Recomputation(work, journal)
-        self._checks = Checks(config, ctx.rng.random)
+        self._checks = SpotCheckQueue(config, ctx.rng.random)
         self._to_accuse: dict[Key, None] = {}
         self._wake = asyncio.Event()
 
@@ -216,7 +216,7 @@ class Inspector(Generic[S]):
         link, liars = self._link(key), self._config.liars
         return link is not None and self._fleet.trusted(link.author) and not link.verified(liars, self._fleet.trusted)
 
-    def _link(self, key: Key) -> Link | None:
+    def _link(self, key: Key) -> LiveSegment | None:
         return self._logs[key[0]].link(key[1])
 
     async def _check(self, key: Key) -> None:

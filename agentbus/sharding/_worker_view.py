@@ -14,7 +14,7 @@ FORGET_S = 60.0
 MAX_KNOWN = 4096
 
 
-class Fleet:
+class WorkerView:
     """One worker's view of all workers of its job.
 
     Args:

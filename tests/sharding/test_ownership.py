@@ -9,9 +9,9 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.peers import PeerId
 from agentbus.sharding import Finding, ShardConfig, ShardJob
-from agentbus.sharding._machine import Candidate, Drop, Look, Ownership, Take, ranking
+from agentbus.sharding._machine import Candidate, Drop, Ownership, OwnershipView, Take, ranking
 from agentbus.sharding._model import parse_evidence
-from agentbus.sharding._spot_checker import Checks
+from agentbus.sharding._spot_checker import SpotCheckQueue
 
 JOB = ShardJob(name="job", shards=60)
 CONFIG = ShardConfig()
@@ -49,8 +49,8 @@ def test_a_small_weight_is_a_small_share() -> None:
     assert share[peer(0)] == pytest.approx(6000 / 5.25, rel=0.1)
 
 
-def look(count: int, held: set[int], holders: dict[int, PeerId]) -> Look:
-    return Look(candidates=candidates(count), held=frozenset(held), holders=holders)
+def look(count: int, held: set[int], holders: dict[int, PeerId]) -> OwnershipView:
+    return OwnershipView(candidates=candidates(count), held=frozenset(held), holders=holders)
 
 
 def test_the_first_wants_it_at_once_and_the_next_with_patience() -> None:
@@ -116,10 +116,10 @@ def test_a_worker_that_flaps_moves_its_shards_once() -> None:
 def test_who_is_no_candidate_drops_everything() -> None:
     machine = Ownership(peer(0), JOB, CONFIG, 0.0)
     machine.handle(look(3, set(), {}), 0.0)
-    others = Look(candidates=candidates(3)[1:], held=frozenset({1, 2}), holders={})
+    others = OwnershipView(candidates=candidates(3)[1:], held=frozenset({1, 2}), holders={})
     effects = machine.handle(others, 1.0)
     assert {effect.shard for effect in effects if isinstance(effect, Drop)} == set(range(JOB.shards))
-    assert machine.handle(Look(candidates=candidates(3)[1:], held=frozenset(), holders={}), 2.0) == []
+    assert machine.handle(OwnershipView(candidates=candidates(3)[1:], held=frozenset(), holders={}), 2.0) == []
 
 
 def test_nobody_takes_more_than_the_limit() -> None:
@@ -139,7 +139,7 @@ def test_a_segment_is_checked_by_an_honest_one_with_q(others: int, liars: int) -
 
 def test_a_segment_is_drawn_for_again_until_it_is_verified() -> None:
     draws = iter([0.9, 0.9, 0.0])
-    checks = Checks(ShardConfig(recheck_s=2.0, liars=1), lambda: next(draws))
+    checks = SpotCheckQueue(ShardConfig(recheck_s=2.0, liars=1), lambda: next(draws))
     checks.seen((0, 7), peer(1), 0.0)
     for now, queued in ((0.0, 0), (1.0, 0), (2.0, 0), (4.0, 1)):
         assert checks.settle(lambda key: True, 9, now) == []
@@ -152,7 +152,7 @@ def test_a_segment_is_drawn_for_again_until_it_is_verified() -> None:
 
 
 def test_who_was_found_wrong_is_accused_again_as_long_as_it_counts() -> None:
-    checks = Checks(ShardConfig(recheck_s=2.0), lambda: 0.0)
+    checks = SpotCheckQueue(ShardConfig(recheck_s=2.0), lambda: 0.0)
     checks.seen((0, 7), peer(1), 0.0)
     checks.settle(lambda key: True, 9, 0.0)
     assert checks.next() == (0, 7)
@@ -165,7 +165,7 @@ def test_who_was_found_wrong_is_accused_again_as_long_as_it_counts() -> None:
 
 
 def test_the_oldest_check_gives_way_at_the_limit() -> None:
-    checks = Checks(ShardConfig(max_checks=2), lambda: 0.0)
+    checks = SpotCheckQueue(ShardConfig(max_checks=2), lambda: 0.0)
     for number in range(5):
         checks.seen((0, number), peer(1), 0.0)
     checks.settle(lambda key: True, 9, 0.0)
@@ -173,7 +173,7 @@ def test_the_oldest_check_gives_way_at_the_limit() -> None:
 
 
 def test_at_the_limit_who_commits_most_gives_way() -> None:
-    checks = Checks(ShardConfig(max_checks=4), lambda: 0.0)
+    checks = SpotCheckQueue(ShardConfig(max_checks=4), lambda: 0.0)
     checks.seen((1, 1), peer(2), 0.0)
     for number in range(9):
         checks.seen((0, number), peer(1), 0.0)
@@ -183,7 +183,7 @@ def test_at_the_limit_who_commits_most_gives_way() -> None:
 
 
 def test_authors_take_turns_and_of_each_the_newest_and_the_oldest() -> None:
-    checks = Checks(ShardConfig(), lambda: 0.0)
+    checks = SpotCheckQueue(ShardConfig(), lambda: 0.0)
     for number in range(6):
         checks.seen((0, number), peer(1), 0.0)
     for number in range(3):
@@ -197,7 +197,7 @@ def test_authors_take_turns_and_of_each_the_newest_and_the_oldest() -> None:
 
 
 def test_who_was_found_wrong_is_checked_last() -> None:
-    checks = Checks(ShardConfig(), lambda: 0.0)
+    checks = SpotCheckQueue(ShardConfig(), lambda: 0.0)
     for number in range(3):
         checks.seen((0, number), peer(1), 0.0)
         checks.seen((1, number), peer(2), 0.0)

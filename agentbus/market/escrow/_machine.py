@@ -93,7 +93,7 @@ Event = Submit | Tick | Fetched | Committed | Conflicted | Full | Unanswered
 
 
 @dataclass(frozen=True, slots=True)
-class Fetch:
+class FetchRecords:
     """Read these keys from the store, and answer with `Fetched` or `Unanswered`."""
 
     keys: tuple[str, ...]
@@ -116,7 +116,7 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class CommandOutcome:
     """The outcome of a command."""
 
     ticket: int
@@ -139,11 +139,11 @@ class Deposed:
     why: str
 
 
-Effect = Fetch | Commit | Answer | Fail | Deposed
+Effect = FetchRecords | Commit | CommandOutcome | Fail | Deposed
 
 
 @dataclass(slots=True)
-class _Pending:
+class _QueuedCommand:
     submit: Submit
     doubted: bool = False  # whether to look up an earlier execution first
 
@@ -168,11 +168,11 @@ class LedgerMachine:
         self.config = config
         self.deposed = False
         self._issuer = Account(name=issuer, owner=issuer, issuer=True)
-        self._queue: dict[int, _Pending] = {}
+        self._queue: dict[int, _QueuedCommand] = {}
         self._known: OrderedDict[str, tuple[int, Record | None]] = OrderedDict()
         self._staged: dict[str, Record] = {}
-        self._batch: list[tuple[_Pending, Receipt | Refusal]] = []
-        self._asked: Fetch | Commit | None = None
+        self._batch: list[tuple[_QueuedCommand, Receipt | Refusal]] = []
+        self._asked: FetchRecords | Commit | None = None
 
     @property
     def waiting(self) -> int:
@@ -218,10 +218,10 @@ class LedgerMachine:
         if self.deposed:
             return [Fail(submit.ticket, f"{self.writer} does not write this ledger any more: ask the new writer")]
         if (wrong := malformed(submit.transaction, submit.by, submit.command)) is not None:
-            return [Answer(submit.ticket, wrong)]
+            return [CommandOutcome(submit.ticket, wrong)]
         if self.waiting >= self.config.waiting:
             return [Fail(submit.ticket, f"{self.waiting} commands are already waiting. Try again later")]
-        self._queue[submit.ticket] = _Pending(submit)
+        self._queue[submit.ticket] = _QueuedCommand(submit)
         return []
 
     # -- the next batch --------------------------------------------------------------------------------------------
@@ -231,13 +231,13 @@ class LedgerMachine:
             return []
         # Step 1: check the head for a newer writer.
         if HEAD not in self._known:
-            return [self._ask(Fetch((HEAD,)))]
+            return [self._ask(FetchRecords((HEAD,)))]
         head = self.head
         if head is not None and (head.token > self.token or (head.token == self.token and head.writer != self.writer)):
             return self._depose(f"{head.writer} writes the ledger, with token {head.token}")
         # Step 2: read what the waiting commands need.
         if missing := self._missing():
-            return [self._ask(Fetch(tuple(missing)))]
+            return [self._ask(FetchRecords(tuple(missing)))]
         # Step 3: post them, and commit. A new writer commits its first batch even if it is empty: the new head ends the
         # writer before it.
         effects = self._stage(now)
@@ -261,7 +261,7 @@ class LedgerMachine:
             missing.update(dict.fromkeys(key for key in self._keys(pending) if key not in self._known))
         return list(missing)
 
-    def _keys(self, pending: _Pending) -> list[str]:
+    def _keys(self, pending: _QueuedCommand) -> list[str]:
         """The keys to read before a command can be posted."""
         submit = pending.submit
         keys = keys_of(submit.command, self._knows, self._find)
@@ -277,7 +277,7 @@ class LedgerMachine:
         A command that would be refused waits for a lookup of its transaction id. Other commands do not wait for it.
         """
         effects: list[Effect] = []
-        doubted: dict[int, _Pending] = {}
+        doubted: dict[int, _QueuedCommand] = {}
         while self._queue and len(self._staged) + 1 + RECORDS <= self.config.batch:
             ticket, pending = next(iter(self._queue.items()))
             submit = pending.submit
@@ -298,7 +298,7 @@ class LedgerMachine:
             elif key in self._staged:
                 self._batch.append((pending, _again(before, submit)))
             else:
-                effects.append(Answer(ticket, _again(before, submit)))
+                effects.append(CommandOutcome(ticket, _again(before, submit)))
         self._queue = doubted | self._queue
         return effects
 
@@ -332,7 +332,7 @@ class LedgerMachine:
             tuple(Change(key, record, self._known.get(key, (0, None))[0]) for key, record in self._staged.items())
         )
 
-    def _ask(self, effect: Fetch | Commit) -> Fetch | Commit:
+    def _ask(self, effect: FetchRecords | Commit) -> FetchRecords | Commit:
         self._asked = effect
         return effect
 
@@ -347,7 +347,7 @@ class LedgerMachine:
             self._known.popitem(last=False)
         batch, self._batch, self._asked = self._batch, [], None
         self._staged.clear()
-        return [Answer(pending.submit.ticket, outcome) for pending, outcome in batch]
+        return [CommandOutcome(pending.submit.ticket, outcome) for pending, outcome in batch]
 
     def _conflicted(self) -> None:
         # The conflict may be with an earlier attempt of the same transaction, so each has to be looked up.
@@ -372,7 +372,7 @@ class LedgerMachine:
         self._forget()
         text = f"the ledger is full, with max_bytes={self.config.max_bytes}: {ROOM}"
         return [
-            Answer(submit.ticket, Refusal(party=submit.by, reason=Reason.FULL, text=text))
+            CommandOutcome(submit.ticket, Refusal(party=submit.by, reason=Reason.FULL, text=text))
             for submit in (pending.submit for pending in refused)
         ]
 

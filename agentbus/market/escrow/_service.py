@@ -48,7 +48,7 @@ from ._codec import (
 )
 from ._machine import LedgerMachine
 from ._model import HEAD, LEASE, ROOM, Account, EscrowConfig, Head, account_key, hold_key, is_name, transaction_key
-from ._writer import Writer, fetch, open_ledger
+from ._writer import EscrowWriter, fetch, open_ledger
 
 WATCH_S = 0.2
 """Seconds between pings to the writer."""
@@ -90,7 +90,7 @@ class EscrowLedger(Agent):
         self._bucket: Bucket | None = None
         self._leases: Leases | None = None
         self._lease: Lease | None = None
-        self._writer: Writer | None = None
+        self._writer: EscrowWriter | None = None
         self._task: asyncio.Task[None] | None = None
         self._seen: PeerId | None = None  # the holder of the lease when it was last alive
         self._gone: Holder | None = None  # a holder that has ended
@@ -198,7 +198,7 @@ class EscrowLedger(Agent):
             self._task.cancel()
         ctx = self._ctx
         machine = LedgerMachine(token, ctx.me, self.issuer, self.config)
-        self._writer = Writer(self._bucket, machine, self.ledger, self.clock, ctx.log)
+        self._writer = EscrowWriter(self._bucket, machine, self.ledger, self.clock, ctx.log)
         self._task = asyncio.get_running_loop().create_task(self._writer.run(), name=f"{ctx.me}: {self.ledger}")
         ctx.log.info("ledger taken over", ledger=self.ledger, token=token)
 

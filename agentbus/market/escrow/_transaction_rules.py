@@ -76,11 +76,11 @@ def post(command: Command, transaction: str, by: str, find: Find, now: float) ->
                 return _dispute(command, by, find)
             case Settle() | Refund() | Resolve():
                 return _end(command, transaction, by, find, now)
-    except _No as no:
+    except _CommandRefused as no:
         return no.refusal
 
 
-class _No(Exception):
+class _CommandRefused(Exception):
     """Carries a `Refusal` out of the nested rule functions."""
 
     def __init__(self, party: str, reason: Reason, text: str) -> None:
@@ -91,7 +91,9 @@ class _No(Exception):
 def _open(command: Open, by: str, find: Find) -> Posting:
     key = account_key(command.account)
     if find(key) is not None:
-        raise _No(command.account, Reason.ACCOUNT_EXISTS, f"there is an account {command.account!r}: use another name")
+        raise _CommandRefused(
+            command.account, Reason.ACCOUNT_EXISTS, f"there is an account {command.account!r}: use another name"
+        )
     return Posting((), {key: Account(name=command.account, owner=by)})
 
 
@@ -106,7 +108,7 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
     payer, payee = _account(command.payer, find), _account(command.payee, find)
     _owned(payer, by)
     if find(hold_key(transaction)) is not None:
-        raise _No(
+        raise _CommandRefused(
             transaction,
             Reason.DAMAGED,
             f"a record already exists under the key of hold {transaction!r}. Use another id",
@@ -126,13 +128,15 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
 def _dispute(command: Dispute, by: str, find: Find) -> Posting:
     held = _running(command.hold, find)
     if held.state is HoldState.DISPUTED:
-        raise _No(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed already: {held.arbiter!r} decides")
+        raise _CommandRefused(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed already: {held.arbiter!r} decides")
     if by not in (_account(held.payer, find).owner, _account(held.payee, find).owner):
-        raise _No(
+        raise _CommandRefused(
             held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be disputed only by the owner of its payer or payee"
         )
     if not held.arbiter:
-        raise _No(held.id, Reason.NO_ARBITER, f"hold {held.id!r} names no arbiter: name one when you make it")
+        raise _CommandRefused(
+            held.id, Reason.NO_ARBITER, f"hold {held.id!r} names no arbiter: name one when you make it"
+        )
     return Posting((), {hold_key(held.id): replace(held, state=HoldState.DISPUTED)})
 
 
@@ -143,7 +147,7 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
         case Settle():
             paid, state = command.amount, HoldState.SETTLED
             if by != payer.owner:
-                raise _No(
+                raise _CommandRefused(
                     held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be settled only by the owner of {payer.name!r}"
                 )
         case Refund():
@@ -152,13 +156,19 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
         case Resolve():
             paid, state = command.amount, HoldState.RESOLVED
             if by != held.arbiter:
-                raise _No(held.id, Reason.NOT_YOURS, f"the arbiter of hold {held.id!r} is {held.arbiter or 'none'!r}")
+                raise _CommandRefused(
+                    held.id, Reason.NOT_YOURS, f"the arbiter of hold {held.id!r} is {held.arbiter or 'none'!r}"
+                )
             if held.state is not HoldState.DISPUTED:
-                raise _No(held.id, Reason.NOT_DISPUTED, f"hold {held.id!r} is not disputed: there is nothing to decide")
+                raise _CommandRefused(
+                    held.id, Reason.NOT_DISPUTED, f"hold {held.id!r} is not disputed: there is nothing to decide"
+                )
     if held.state is HoldState.DISPUTED and not isinstance(command, Resolve):
-        raise _No(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed: {held.arbiter!r} decides")
+        raise _CommandRefused(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed: {held.arbiter!r} decides")
     if paid > held.amount:
-        raise _No(held.id, Reason.TOO_LARGE, f"hold {held.id!r} has only {held.amount}. Pay at most that amount")
+        raise _CommandRefused(
+            held.id, Reason.TOO_LARGE, f"hold {held.id!r} has only {held.amount}. Pay at most that amount"
+        )
     entries = [Entry(hold_account(held.id), -held.amount)]
     records: dict[str, Record] = {}
     for account, amount in ((payee, paid), (payer, held.amount - paid)):
@@ -173,10 +183,12 @@ def _refundable(held: Held, by: str, payer: Account, payee: Account, now: float)
     if by == payee.owner:
         return
     if by != payer.owner:
-        raise _No(held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be refunded only by the owner of {payee.name!r}")
+        raise _CommandRefused(
+            held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be refunded only by the owner of {payee.name!r}"
+        )
     if now < held.expires_s:
         wait = f"hold {held.id!r} expires in {held.expires_s - now:.3f} s. Until then, only its payee can refund it"
-        raise _No(held.id, Reason.NOT_EXPIRED, wait)
+        raise _CommandRefused(held.id, Reason.NOT_EXPIRED, wait)
 
 
 def _account(name: str, find: Find) -> Account:
@@ -184,28 +196,32 @@ def _account(name: str, find: Find) -> Account:
     if isinstance(found, Account):
         return found
     if isinstance(found, Damaged):
-        raise _No(
+        raise _CommandRefused(
             name, Reason.DAMAGED, f"account {name!r} can't be read ({found.why}): audit the ledger, and repair it"
         )
-    raise _No(name, Reason.NO_SUCH_ACCOUNT, f"there is no account {name!r}: open it first")
+    raise _CommandRefused(name, Reason.NO_SUCH_ACCOUNT, f"there is no account {name!r}: open it first")
 
 
 def _running(hold: str, find: Find) -> Held:
     found = find(hold_key(hold))
     if isinstance(found, Damaged):
-        raise _No(hold, Reason.DAMAGED, f"hold {hold!r} can't be read ({found.why}): audit the ledger, and repair it")
+        raise _CommandRefused(
+            hold, Reason.DAMAGED, f"hold {hold!r} can't be read ({found.why}): audit the ledger, and repair it"
+        )
     if not isinstance(found, Held):
-        raise _No(hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}: give the id of the transaction that made it")
+        raise _CommandRefused(
+            hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}: give the id of the transaction that made it"
+        )
     if found.ended_by:
         text = f"hold {hold!r} was {found.state.name.lower()} by transaction {found.ended_by!r}, and cannot end twice"
-        raise _No(hold, Reason.ENDED, text)
+        raise _CommandRefused(hold, Reason.ENDED, text)
     return found
 
 
 def _owned(account: Account, by: str) -> None:
     if account.owner != by:
         text = f"account {account.name!r} does not belong to {by!r}. Its owner must send the request"
-        raise _No(account.name, Reason.NOT_YOURS, text)
+        raise _CommandRefused(account.name, Reason.NOT_YOURS, text)
 
 
 def _moved(account: Account, amount: int) -> dict[str, Record]:
@@ -213,8 +229,10 @@ def _moved(account: Account, amount: int) -> dict[str, Record]:
     balance = account.balance + amount
     if balance < 0 and amount < 0 and not account.issuer:
         text = f"account {account.name!r} has {account.balance} of {-amount}. Use a smaller amount, or pay in first"
-        raise _No(account.name, Reason.OVERDRAFT, text)
+        raise _CommandRefused(account.name, Reason.OVERDRAFT, text)
     if abs(balance) > MAX_AMOUNT:
         would = "hold" if balance > 0 else "owe"
-        raise _No(account.name, Reason.TOO_LARGE, f"account {account.name!r} would {would} more than {MAX_AMOUNT}")
+        raise _CommandRefused(
+            account.name, Reason.TOO_LARGE, f"account {account.name!r} would {would} more than {MAX_AMOUNT}"
+        )
     return {account_key(account.name): replace(account, balance=balance)}

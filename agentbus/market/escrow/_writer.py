@@ -18,7 +18,7 @@ from ...transports._interface import Transport
 from .._model import Refusal, Tick
 from ._codec import read_record, write_record
 from ._machine import (
-    Answer,
+    CommandOutcome,
     Commit,
     Committed,
     Conflicted,
@@ -26,8 +26,8 @@ from ._machine import (
     Effect,
     Event,
     Fail,
-    Fetch,
     Fetched,
+    FetchRecords,
     Full,
     LedgerMachine,
     Submit,
@@ -66,7 +66,7 @@ RETRY_S = 0.25
 Outcome = Receipt | Refusal
 
 
-class Writer:
+class EscrowWriter:
     """Writes one ledger until another writer replaces it.
 
     Args:
@@ -140,12 +140,12 @@ class Writer:
                 if not future.done():
                     future.set_exception(StorageFailed(self._over))
 
-    def _carry_out(self, effects: Sequence[Effect]) -> Fetch | Commit | None:
+    def _carry_out(self, effects: Sequence[Effect]) -> FetchRecords | Commit | None:
         """Answers waiting calls; returns the next operation for the store."""
         asked = None
         for effect in effects:
             match effect:
-                case Answer():
+                case CommandOutcome():
                     if (future := self._take(effect.ticket)) is not None:
                         future.set_result(effect.outcome)
                 case Fail():
@@ -153,7 +153,7 @@ class Writer:
                         future.set_exception(StorageFailed(effect.why) if effect.unknown else Busy(effect.why))
                 case Deposed():
                     self._logger.info("ledger handed over", ledger=self._ledger, why=effect.why)
-                case Fetch() | Commit():
+                case FetchRecords() | Commit():
                     asked = effect
         return asked
 
@@ -163,9 +163,9 @@ class Writer:
 
     # -- the store -------------------------------------------------------------------------------------------------
 
-    async def _ask(self, effect: Fetch | Commit) -> Event:
+    async def _ask(self, effect: FetchRecords | Commit) -> Event:
         try:
-            if isinstance(effect, Fetch):
+            if isinstance(effect, FetchRecords):
                 return Fetched(await self._fetch(effect.keys))
             puts = [
                 Put(change.key, write_record(change.record, self._ledger), change.expected) for change in effect.changes

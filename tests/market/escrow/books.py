@@ -9,14 +9,14 @@ from agentbus.market import Reason, Refusal, Tick
 from agentbus.market.escrow import Account, Auditor, Command, EscrowConfig, Held, LedgerMachine, Receipt
 from agentbus.market.escrow._codec import read_record, write_record
 from agentbus.market.escrow._machine import (
-    Answer,
+    CommandOutcome,
     Commit,
     Committed,
     Conflicted,
     Effect,
     Fail,
-    Fetch,
     Fetched,
+    FetchRecords,
     Submit,
     Unanswered,
 )
@@ -80,12 +80,12 @@ class Books:
         self.note(self.machine.handle(submit, self.now))
         return ticket
 
-    def note(self, effects: list[Effect]) -> Fetch | Commit | None:
+    def note(self, effects: list[Effect]) -> FetchRecords | Commit | None:
         """Keeps the answers; returns what is asked of the store."""
         asked = None
         for effect in effects:
             match effect:
-                case Answer():
+                case CommandOutcome():
                     assert effect.ticket not in self.outcomes
                     self.outcomes[effect.ticket] = effect.outcome
                     if isinstance(effect.outcome, Refusal):
@@ -93,7 +93,7 @@ class Books:
                 case Fail():
                     assert effect.ticket not in self.outcomes
                     self.outcomes[effect.ticket] = effect
-                case Fetch() | Commit():
+                case FetchRecords() | Commit():
                     assert asked is None
                     asked = effect
                 case _:
@@ -111,7 +111,7 @@ class Books:
                 earlier = ticket < submit.ticket and (other.transaction, other.by, other.command) == same
                 assert not earlier or ticket in self.outcomes, f"{reason}, and an earlier attempt waits"
 
-    def run(self, asked: Fetch | Commit | None = None) -> None:
+    def run(self, asked: FetchRecords | Commit | None = None) -> None:
         """Until there is nothing to do. `asked`: what the store has not answered yet."""
         while asked is not None or self.machine.next_deadline() is not None:
             event = Tick() if asked is None else self.answer(asked)
@@ -120,13 +120,13 @@ class Books:
     def prepare(self) -> Commit:
         """Until there is something to store, and stops there."""
         asked = self.note(self.machine.handle(Tick(), self.now))
-        while isinstance(asked, Fetch):
+        while isinstance(asked, FetchRecords):
             asked = self.note(self.machine.handle(self.answer(asked), self.now))
         assert asked is not None
         return asked
 
-    def answer(self, asked: Fetch | Commit) -> Fetched | Committed | Conflicted | Unanswered:
-        return self.store.fetch(asked.keys) if isinstance(asked, Fetch) else self.store.commit(asked)
+    def answer(self, asked: FetchRecords | Commit) -> Fetched | Committed | Conflicted | Unanswered:
+        return self.store.fetch(asked.keys) if isinstance(asked, FetchRecords) else self.store.commit(asked)
 
     def do(self, by: str, transaction: str, command: Command) -> Receipt | Refusal | Fail:
         """Asks, and has it done."""

@@ -21,7 +21,7 @@ from agentbus.market.escrow import (
     Settle,
     Transfer,
 )
-from agentbus.market.escrow._machine import Commit, Committed, Conflicted, Deposed, Fail, Fetch, Unanswered
+from agentbus.market.escrow._machine import Commit, Committed, Conflicted, Deposed, Fail, FetchRecords, Unanswered
 from agentbus.market.escrow._model import HEAD, account_key, hold_key, transaction_key
 
 from .books import ISSUER, Books, Store
@@ -120,7 +120,7 @@ def test_a_deposed_writers_late_batch_is_not_stored() -> None:
     answer = books.store.commit(late)
     assert isinstance(answer, Conflicted)
     fetch = books.note(books.machine.handle(answer, books.now))
-    assert isinstance(fetch, Fetch)
+    assert isinstance(fetch, FetchRecords)
     assert books.note(books.machine.handle(books.store.fetch(fetch.keys), books.now)) is None
     assert books.machine.deposed
     assert isinstance(books.outcomes[ticket], Fail)
@@ -138,7 +138,7 @@ def test_a_deposed_writer_says_so_and_does_nothing_more() -> None:
     assert isinstance(commit, Commit)
     effects = books.machine.handle(books.store.commit(commit), books.now)
     (fetch,) = effects
-    assert isinstance(fetch, Fetch)
+    assert isinstance(fetch, FetchRecords)
     fail, deposed = books.machine.handle(books.store.fetch(fetch.keys), books.now)
     assert isinstance(fail, Fail)
     assert (fail.ticket, fail.unknown) == (ticket, False)
@@ -194,7 +194,7 @@ def test_a_look_is_taken_at_what_would_be_refused_and_holds_up_nothing_else() ->
     books = funded()
     tickets = [books.submit("alice", f"t{number}", pay(1 if number % 3 else 1_000)) for number in range(90)]
     look = books.note(books.machine.handle(books.store.commit(books.prepare()), books.now))
-    assert look == Fetch(tuple(transaction_key(f"t{number}") for number in range(0, 90, 3)))
+    assert look == FetchRecords(tuple(transaction_key(f"t{number}") for number in range(0, 90, 3)))
     assert [ticket in books.outcomes for ticket in tickets] == [number % 3 != 0 for number in range(90)]
     books.run(look)
     assert all(isinstance(books.outcomes[ticket], Refusal) for ticket in tickets[::3])

@@ -18,7 +18,7 @@ from agentbus.errors import Busy
 from agentbus.market import EscrowClient, EscrowConfig, EscrowLedger, audit
 from agentbus.market.escrow import LedgerMachine, Open, Receipt
 from agentbus.market.escrow._model import HEAD, Head
-from agentbus.market.escrow._writer import Writer, fetch, open_ledger
+from agentbus.market.escrow._writer import EscrowWriter, fetch, open_ledger
 from agentbus.membership import Membership, local
 from tests.nats_server import NatsServer
 
@@ -101,7 +101,9 @@ async def test_the_server_refuses_the_batch_of_a_deposed_writer(server: NatsServ
     async with Node(server.url) as node:
         bucket = await open_ledger(node.transport, "escrow", realm="default", config=EscrowConfig())
         old, new = (
-            Writer(bucket, LedgerMachine(token, f"w{token}", ISSUER, EscrowConfig()), "escrow", time.time, node.log)
+            EscrowWriter(
+                bucket, LedgerMachine(token, f"w{token}", ISSUER, EscrowConfig()), "escrow", time.time, node.log
+            )
             for token in (1, 2)
         )
         async with asyncio.TaskGroup() as group:
