@@ -14,7 +14,7 @@ from functools import partial
 
 import pytest
 
-from agentbus.transports.nats._connection import Link
+from agentbus.transports.nats._connection import NatsConnection
 
 DELAYS_S = (0.0, 0.0, 0.002, 0.005, 0.012)
 EXACT = ("test_drain_under_way.py", "test_nats_link.py", "test_nats_silence.py")
@@ -72,9 +72,9 @@ def lagging_links(request: pytest.FixtureRequest) -> None:
     if seed is None or request.path.name in EXACT:
         return
     rng = random.Random(f"{seed} {request.node.nodeid}")
-    take_over = Link.take_over
+    take_over = NatsConnection.take_over
 
-    def lagging(link: Link, wire: asyncio.Transport, early: bytes) -> None:
+    def lagging(link: NatsConnection, wire: asyncio.Transport, early: bytes) -> None:
         reading = Lag(rng.choice(DELAYS_S))
         receive, lose = link.data_received, link.connection_lost
 
@@ -90,4 +90,4 @@ def lagging_links(request: pytest.FixtureRequest) -> None:
         link.connection_lost = lost
         take_over(link, LateSocket(wire, Lag(rng.choice(DELAYS_S))), early)
 
-    request.getfixturevalue("monkeypatch").setattr(Link, "take_over", lagging)
+    request.getfixturevalue("monkeypatch").setattr(NatsConnection, "take_over", lagging)

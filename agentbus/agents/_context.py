@@ -14,14 +14,14 @@ from inspect import isawaitable
 from typing import Any, TypeVar
 
 from .. import _late as late
-from ..bidding._contracts import Contract, Engagement
-from ..bidding._decision_history import Decided
+from ..bidding._contracts import ActiveContract, Contract
+from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
 from ..content._service import Content
 from ..messaging._inbound_message import Inbound
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
-from ..observability._counters import Activity, NodeStatistics
+from ..observability._counters import ActivityTracker, NodeStatistics
 from ..peers import Electorate, PeerView
 from ..transports._interface import Transport
 from ._host_protocols import AgentView
@@ -205,7 +205,7 @@ class Context(Speaker):
         engagement = self._inbound.engagement if self._inbound else None
         if engagement is None:
             return None
-        return engagement.contract if isinstance(engagement, Engagement) else None
+        return engagement.contract if isinstance(engagement, ActiveContract) else None
 
     # -- the surroundings ------------------------------------------------------------------------------------------
 
@@ -238,7 +238,7 @@ class Context(Speaker):
         """The identities that vote in the realm. None on a node without an identity: votes are counted by name then."""
         return self._host.electorate
 
-    def hear_decisions(self, take: Callable[[Decided], None]) -> Callable[[], None]:
+    def hear_decisions(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
         """Calls `take` with each decision that this node's agents make about a job, until the returned function is
         called. `take` must not wait."""
         return self._host.port.bus.shared(JobRecords).decisions.hand_to(take)
@@ -268,8 +268,8 @@ class Context(Speaker):
         """The present counters of the node and all its agents."""
         return self._host.node_statistics()
 
-    def activity(self) -> Activity:
-        """Finds the agents of this node that have done something since it was last asked, by `Activity.look`. With
+    def activity(self) -> ActivityTracker:
+        """Finds the agents of this node that have done something since it was last asked, by `ActivityTracker.look`. With
         thousands of agents it takes far less time than `statistics`."""
         return self._host.node_activity()
 

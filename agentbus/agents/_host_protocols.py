@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from ..messaging._durable_streams import DurableStreams
     from ..messaging._port import Port
     from ..messaging._stream_monitor import StreamMonitor
-    from ..observability._counters import Activity, NodeStatistics
+    from ..observability._counters import ActivityTracker, NodeStatistics
     from ..peers import Electorate, PeerView
     from ..runtime._behavior_worker import BehaviorWorker
     from ..runtime._failure_reports import FailureReporter
@@ -98,7 +98,7 @@ class AgentView(Protocol):
         """The node's counts."""
         ...
 
-    def node_activity(self) -> Activity:
+    def node_activity(self) -> ActivityTracker:
         """Which agents of the node do something, from now on."""
         ...
 
@@ -189,7 +189,7 @@ class NodeView(Protocol):
         """The node's counts."""
         ...
 
-    def activity(self) -> Activity:
+    def activity(self) -> ActivityTracker:
         """Which of its agents do something, from now on."""
         ...
 

@@ -58,7 +58,7 @@ from ._contract_net import (
 )
 from ._contracts import Deal, Winner
 from ._decision_history import JobKey, job_id
-from ._job_records import LOOK_S, WINDOW_S, Audience, JobRecords
+from ._job_records import LOOK_S, WINDOW_S, JobRecords, KnownBidders
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -278,7 +278,7 @@ class Delegation(RequestCall, Generic[R]):
 
     def _note_spoken(self, speaker: StreamingCall, facts: tuple[object, ...], over: asyncio.Future[Any]) -> None:
         """Record the outcome of a streaming result, which is known only when the stream ends."""
-        error = speaker.reading.error if isinstance(speaker.reading, _FirstPart) else None
+        error = speaker.reading.error if isinstance(speaker.reading, _StreamedResult) else None
         if over.cancelled():
             self._note_failed("the buyer left before the end of the answer")
             return
@@ -444,10 +444,10 @@ class Delegation(RequestCall, Generic[R]):
         what, timeout_s, asking = f"{self._name} to {bidder!r}", effect.timeout_s, TIMED
         port.bus.shared(JobRecords).begin(bidder, self)
         if self._spoken is None:
-            heard: RequestCall = _Result(self, self.future, bidder, what, timeout_s)
+            heard: RequestCall = _AwardCall(self, self.future, bidder, what, timeout_s)
         else:
             idle_s, timeout_s = self._spoken
-            reading = _FirstPart(self, bidder)
+            reading = _StreamedResult(self, bidder)
             heard = StreamingCall(port, reading, what, of=bidder, idle_s=idle_s, timeout_s=timeout_s)
             self._speakers[bidder] = heard
             asking = IN_TIME if timeout_s < inf else IN_PARTS
@@ -474,7 +474,7 @@ class Delegation(RequestCall, Generic[R]):
         self._bucket = self._port.bus.deadlines.add(self, when_s) if when_s is not None else None
 
 
-class _Result(RequestCall):
+class _AwardCall(RequestCall):
     """The pending request that carries an award. It passes the winner's reply to the `Delegation`."""
 
     __slots__ = ("_bidder", "_delegation")
@@ -496,7 +496,7 @@ class _Result(RequestCall):
         self._delegation.happened(Fell(self._bidder, error))
 
 
-class _FirstPart(ChunkQueue):
+class _StreamedResult(ChunkQueue):
     """Buffers a winner's streaming result, and reports the first chunk, which settles who has the job.
 
     Attributes:
@@ -520,11 +520,11 @@ class _FirstPart(ChunkQueue):
             delegation.spoke(self._bidder, item[1], item[2])
 
 
-def _audience(port: Port, name: str, peers: PeerView, now: float) -> Audience:
+def _audience(port: Port, name: str, peers: PeerView, now: float) -> KnownBidders:
     audiences = port.bus.shared(JobRecords).audiences
     audience = audiences.get(name)
     if audience is None:
-        audience = audiences[name] = Audience()
+        audience = audiences[name] = KnownBidders()
     if not now - audience.looked_s < LOOK_S:
         alive = peers.alive()
         if alive is audience.seen and isinstance(alive, tuple):  # the view returns the same tuple until a peer changes

@@ -29,9 +29,9 @@ __all__ = [
     "SUBCONTRACTED",
     "Award",
     "CallForProposals",
-    "Called",
+    "DecodedCall",
     "Cancellation",
-    "Closed",
+    "ClosedCall",
     "Proposal",
     "Rejection",
     "Subcontracted",
@@ -53,7 +53,7 @@ CANCELLATION: str = full_name(Cancellation)
 SUBCONTRACTED: str = full_name(Subcontracted)
 
 
-class Called(NamedTuple):
+class DecodedCall(NamedTuple):
     """A decoded call for proposals.
 
     `result` is the name of the result type, and `broken` is the parse error, if any.
@@ -65,7 +65,7 @@ class Called(NamedTuple):
     broken: str = ""
 
 
-class Closed(NamedTuple):
+class ClosedCall(NamedTuple):
     """A decoded rejection: the number of the closed call, and the price of the job."""
 
     call: int
@@ -87,26 +87,26 @@ def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
     return message
 
 
-def call_of(payload: bytes) -> Called:
+def call_of(payload: bytes) -> DecodedCall:
     """Decode a call for proposals."""
     try:
         message = CallForProposals.FromString(payload)
         if message.team:
             check_name(check_length(message.team, "the team's name"), "the team's name")
     except (DecodeError, SubjectError) as error:
-        return Called(b"", Terms(), broken=str(error))
+        return DecodedCall(b"", Terms(), broken=str(error))
     value = message.value if message.HasField("value") else None
-    return Called(message.job, Terms(value, message.team, message.second_price, message.again), message.result)
+    return DecodedCall(message.job, Terms(value, message.team, message.second_price, message.again), message.result)
 
 
-def rejection_of(payload: bytes) -> Closed:
+def rejection_of(payload: bytes) -> ClosedCall:
     """Decode a rejection. An invalid price becomes None."""
     try:
         message = Rejection.FromString(payload)
     except DecodeError:
-        return Closed(-1, None)
+        return ClosedCall(-1, None)
     told = message.HasField("price") and not invalid("the price", message.price)
-    return Closed(message.call, message.price if told else None)
+    return ClosedCall(message.call, message.price if told else None)
 
 
 def bid_of(bidder: str, payload: bytes) -> Bid:

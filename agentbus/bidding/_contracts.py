@@ -39,7 +39,7 @@ class Contract(NamedTuple):
 
 
 @dataclass(slots=True)
-class Engagement:
+class ActiveContract:
     """The state of a contract that its winner is working on.
 
     Attributes:

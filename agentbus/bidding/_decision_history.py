@@ -38,7 +38,7 @@ def job_id(key: JobKey) -> str:
     return f"{key[0]}:{key[1]}:{key[2]}"
 
 
-class Decided(NamedTuple):
+class DecisionRecord(NamedTuple):
     """One recorded decision about a job.
 
     Attributes:
@@ -59,12 +59,12 @@ class Decided(NamedTuple):
 _Kept = tuple[JobKey, int, str, str, tuple[str, ...], tuple[Any, ...]]
 
 
-def _decided(entry: _Kept) -> Decided:
+def _decided(entry: _Kept) -> DecisionRecord:
     key, at_us, agent, what, names, values = entry
-    return Decided(key, at_us, agent, what, dict(zip(names, values, strict=True)))
+    return DecisionRecord(key, at_us, agent, what, dict(zip(names, values, strict=True)))
 
 
-class Decisions:
+class DecisionHistory:
     """A ring buffer of the decisions that the agents of one node have made about jobs.
 
     Args:
@@ -76,9 +76,9 @@ class Decisions:
     def __init__(self, clock_us: Callable[[], int]) -> None:
         self._clock_us = clock_us
         self._kept: deque[_Kept] = deque(maxlen=KEPT)
-        self._takers: tuple[Callable[[Decided], None], ...] = ()
+        self._takers: tuple[Callable[[DecisionRecord], None], ...] = ()
 
-    def hand_to(self, take: Callable[[Decided], None]) -> Callable[[], None]:
+    def hand_to(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
         """Call `take` with each new decision, and return a function that unsubscribes it.
 
         `take` runs inside the negotiation, so it must not block. Its exceptions are logged and otherwise ignored.
@@ -128,13 +128,13 @@ class Decisions:
             except Exception as error:
                 log.error("a subscriber to decisions failed", job=job_id(entry[0]), what=entry[3], error=repr(error))
 
-    def of(self, job: str) -> Iterator[Decided]:
+    def of(self, job: str) -> Iterator[DecisionRecord]:
         """Yield up to `TOLD` decisions about a job, oldest first. An empty `job` selects all jobs."""
         found = [entry for entry in self._kept if not job or job_id(entry[0]) == job]
         yield from map(_decided, found[-TOLD:])
 
 
-def written(node: str, entry: Decided) -> bytes:
+def written(node: str, entry: DecisionRecord) -> bytes:
     """Encode a decision as the JSON that a node sends in reply to a query."""
     facts = {name: _plain(fact) for name, fact in entry.facts.items()}
     told = {"job": job_id(entry.key), "at_us": entry.at_us, "node": node, "agent": entry.agent, "what": entry.what}

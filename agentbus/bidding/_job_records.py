@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from ._decision_history import Decisions
+from ._decision_history import DecisionHistory
 
 if TYPE_CHECKING:
     from ..messaging._bus import Bus
@@ -31,8 +31,8 @@ class JobRecords:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self.decisions = Decisions(bus.clock_us)
-        self.audiences: dict[str, Audience] = {}
+        self.decisions = DecisionHistory(bus.clock_us)
+        self.audiences: dict[str, KnownBidders] = {}
         self.at_work: dict[str, list[Delegation[Any]]] = {}
 
     def begin(self, winner: str, delegation: Delegation[Any]) -> None:
@@ -61,7 +61,7 @@ class JobRecords:
 
 
 @dataclass(slots=True)
-class Audience:
+class KnownBidders:
     """The bidders that a call for proposals of one job type waits for.
 
     These are the bidders in the peer view and the bidders that have replied before. A bidder that is silent when

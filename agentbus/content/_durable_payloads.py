@@ -14,7 +14,7 @@ from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
 from ..messaging._serialization import LargeMessage
-from ..transports._interface import Restricted
+from ..transports._interface import RestrictedTransport
 from ._file_dag import FileBuilder
 
 HEAD = 1024
@@ -85,7 +85,7 @@ class DurablePayloadStore:
     @property
     def _may_purge(self) -> bool:
         transport = self._bus.transport
-        return not isinstance(transport, Restricted) or transport.makes_streams
+        return not isinstance(transport, RestrictedTransport) or transport.makes_streams
 
     async def _made_room(self) -> bool:
         """Purge the payloads of deleted events, if this node is allowed to. Return whether any were purged."""

@@ -14,7 +14,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 from google.protobuf.message import Message
 
 from ..errors import DefinitionError
-from ._type_mapping import MESSAGE, MISSING, FieldOptions, Kind, Reader, Shape, unknown_name
+from ._type_mapping import MESSAGE, MISSING, AnnotationResolver, FieldOptions, FieldType, ValueType, unknown_name
 
 FIRST, LAST = 2_048, 262_143
 """The range of derived numbers, in which every tag takes three bytes."""
@@ -33,7 +33,7 @@ TAKEN = frozenset(dir(Message))
 
 
 @dataclass(slots=True)
-class Draft:
+class ParsedDeclaration:
     """A parsed declaration whose class has not been created yet.
 
     Attributes:
@@ -42,10 +42,10 @@ class Draft:
     """
 
     file: FileDescriptorProto
-    shapes: Mapping[str, Shape]
+    shapes: Mapping[str, FieldType]
 
 
-def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) -> Draft:
+def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) -> ParsedDeclaration:
     """Parse a class statement.
 
     Args:
@@ -63,8 +63,8 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
     full_name = f"{package}.{name}" if package else name
     file = FileDescriptorProto(name=f"{FOLDER}{full_name}.proto", package=package, syntax="proto3")
     message = file.message_type.add(name=name)
-    reader = Reader(message, full_name, frame, annotations)
-    shapes: dict[str, Shape] = {}
+    reader = AnnotationResolver(message, full_name, frame, annotations)
+    shapes: dict[str, FieldType] = {}
     numbers: dict[int, str] = {}
     for field, annotation in annotations.items():
         value = body.get(field, MISSING)
@@ -80,7 +80,7 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
         _add(message, full_name, field, number, shape)
     if needed := {shape.kind.needs for shape in shapes.values() if shape.kind.needs}:
         file.dependency.extend(sorted(needed))
-    return Draft(file, shapes)
+    return ParsedDeclaration(file, shapes)
 
 
 def _annotations(name: str, body: Mapping[str, Any]) -> Mapping[str, object]:
@@ -149,7 +149,7 @@ def _number(name: str, value: object, numbers: dict[int, str]) -> int:
     return number
 
 
-def _check_default(name: str, shape: Shape, value: Any) -> None:
+def _check_default(name: str, shape: FieldType, value: Any) -> None:
     if isinstance(value, FieldOptions):
         value = value.default if value.default_factory is None else value.default_factory()
     if value is MISSING or (value is None and shape.optional):
@@ -169,14 +169,14 @@ def _check_default(name: str, shape: Shape, value: Any) -> None:
         )
 
 
-def _add(message: DescriptorProto, full_name: str, name: str, number: int, shape: Shape) -> None:
+def _add(message: DescriptorProto, full_name: str, name: str, number: int, shape: FieldType) -> None:
     kind = shape.kind
     if shape.key is not None:
         entry = message.nested_type.add(name=f"{_camel(name)}Entry")
         entry.options.map_entry = True
         for place, (part, one) in enumerate((("key", shape.key), ("value", kind)), 1):
             entry.field.add(name=part, number=place, label=ONE, type=one.type, type_name=one.type_name or None)
-        kind = Kind(MESSAGE, f".{full_name}.{entry.name}")
+        kind = ValueType(MESSAGE, f".{full_name}.{entry.name}")
     label, type_name = MANY if shape.repeated else ONE, kind.type_name or None
     field = message.field.add(name=name, number=number, label=label, type=kind.type, type_name=type_name)
     if shape.optional and kind.type != MESSAGE:  # message fields always track presence

@@ -54,12 +54,12 @@ def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> 
     if not (isinstance(given, type) and issubclass(given, Message) and getattr(given, "DESCRIPTOR", None)):
         raise DefinitionError(f"from_dict takes a message class first, but it received {reprlib.repr(kind)}.")
     message = kind()
-    _Builder(ignore_unknown).fill(message, value, message.DESCRIPTOR.name, 0)
+    _MessageBuilder(ignore_unknown).fill(message, value, message.DESCRIPTOR.name, 0)
     return message
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class _Builder:
+class _MessageBuilder:
     """Fills a message recursively, and adds the path of the field to each error."""
 
     ignore_unknown: bool

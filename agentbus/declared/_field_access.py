@@ -16,7 +16,7 @@ from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
 from ._scalars import timestamp
-from ._type_mapping import TIMESTAMP, Shape
+from ._type_mapping import TIMESTAMP, FieldType
 
 _BASE: Any = DescriptorProto.__mro__[1]
 """The base class that implements field access for all messages."""
@@ -25,7 +25,7 @@ KEPT: Mapping[str, Any] = {name: getattr(_BASE, name) for name in ("__init__", "
 them."""
 
 
-def access(shapes: Mapping[str, Shape]) -> dict[str, Any]:
+def access(shapes: Mapping[str, FieldType]) -> dict[str, Any]:
     """Return the attribute access methods for a class with these fields. A class of plain scalars needs none."""
     special = {
         name: shape for name, shape in shapes.items() if shape.repeated or shape.optional or shape.kind.type_name
@@ -37,11 +37,11 @@ def access(shapes: Mapping[str, Shape]) -> dict[str, Any]:
     return methods | {"__getattribute__": _getter(views)} if views else methods
 
 
-def _differs(shape: Shape) -> bool:
+def _differs(shape: FieldType) -> bool:
     return not shape.repeated and (shape.optional or shape.kind.python is not None)
 
 
-def _view(name: str, shape: Shape) -> Callable[[Message, Any], Any]:
+def _view(name: str, shape: FieldType) -> Callable[[Message, Any], Any]:
     """Return a function that converts protobuf's value to the annotated type."""
     known = {int(member): member for member in shape.kind.python or ()}
 
@@ -70,7 +70,7 @@ def _getter(views: Mapping[str, Callable[[Message, Any], Any]]) -> Any:
     return read
 
 
-def accept_time_strings(kind: Any, shapes: Mapping[str, Shape]) -> None:
+def accept_time_strings(kind: Any, shapes: Mapping[str, FieldType]) -> None:
     """Let the constructor of a declared class take strings for its time fields."""
     times = [name for name, shape in shapes.items() if shape.kind.type_name == TIMESTAMP.type_name]
     if not times:
@@ -100,7 +100,7 @@ def _with_timestamps(message: Message, name: str, value: Any) -> Any:
     return value
 
 
-def _setter(shapes: Mapping[str, Shape]) -> Any:
+def _setter(shapes: Mapping[str, FieldType]) -> Any:
     get, put = _BASE.__getattribute__, _BASE.__setattr__
 
     def write(self: Message, name: str, value: Any) -> None:

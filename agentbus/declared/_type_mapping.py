@@ -115,7 +115,7 @@ else:
 
 
 @dataclass(slots=True)
-class Kind:
+class ValueType:
     """The type of a single value of a field.
 
     Attributes:
@@ -131,38 +131,38 @@ class Kind:
     python: type[enum.IntEnum] | None = None
 
 
-SCALARS: Mapping[type, Kind] = {
-    str: Kind(FieldDescriptorProto.TYPE_STRING),
-    bytes: Kind(FieldDescriptorProto.TYPE_BYTES),
-    int: Kind(FieldDescriptorProto.TYPE_INT64),
-    float: Kind(FieldDescriptorProto.TYPE_DOUBLE),
-    bool: Kind(FieldDescriptorProto.TYPE_BOOL),
+SCALARS: Mapping[type, ValueType] = {
+    str: ValueType(FieldDescriptorProto.TYPE_STRING),
+    bytes: ValueType(FieldDescriptorProto.TYPE_BYTES),
+    int: ValueType(FieldDescriptorProto.TYPE_INT64),
+    float: ValueType(FieldDescriptorProto.TYPE_DOUBLE),
+    bool: ValueType(FieldDescriptorProto.TYPE_BOOL),
 }
-TIMESTAMP = Kind(MESSAGE, f".{Timestamp.DESCRIPTOR.full_name}", Timestamp.DESCRIPTOR.file.name)
+TIMESTAMP = ValueType(MESSAGE, f".{Timestamp.DESCRIPTOR.full_name}", Timestamp.DESCRIPTOR.file.name)
 
 
 @dataclass(slots=True)
-class Shape:
+class FieldType:
     """The type of a field: its value type, and whether it is optional, a list or a map."""
 
-    kind: Kind
+    kind: ValueType
     optional: bool = False
     repeated: bool = False
-    key: Kind | None = None
+    key: ValueType | None = None
 
 
-_known: dict[object, Shape] = {
-    **{python: Shape(kind) for python, kind in SCALARS.items()},
-    **dict.fromkeys((Time, Timestamp), Shape(TIMESTAMP)),
+_known: dict[object, FieldType] = {
+    **{python: FieldType(kind) for python, kind in SCALARS.items()},
+    **dict.fromkeys((Time, Timestamp), FieldType(TIMESTAMP)),
 }
 """A cache of annotations that mean the same in every message. Built-in types are also listed as strings."""
 for _python, _kind in SCALARS.items():
-    _known[_python.__name__] = Shape(_kind)
-    _known[f"{_python.__name__} | None"] = Shape(_kind, optional=True)
-    _known[f"list[{_python.__name__}]"] = Shape(_kind, repeated=True)
+    _known[_python.__name__] = FieldType(_kind)
+    _known[f"{_python.__name__} | None"] = FieldType(_kind, optional=True)
+    _known[f"list[{_python.__name__}]"] = FieldType(_kind, repeated=True)
 
 
-class Reader:
+class AnnotationResolver:
     """Resolves the annotations of one declaration to field types.
 
     Args:
@@ -177,10 +177,10 @@ class Reader:
         self._full_name = full_name
         self._frame = frame
         self._names: dict[str, object] | None = None
-        self._enums: dict[type[enum.IntEnum], Kind] = {}
+        self._enums: dict[type[enum.IntEnum], ValueType] = {}
         self._taken = set(fields)  # names inside the message
 
-    def shape(self, annotation: object) -> Shape:
+    def shape(self, annotation: object) -> FieldType:
         """Return the field type for an annotation. Raises `DefinitionError` if protobuf has no such type."""
         try:
             known = _known.get(annotation)
@@ -196,7 +196,7 @@ class Reader:
             _known[annotation] = shape
         return shape
 
-    def _shape(self, annotation: object) -> Shape:
+    def _shape(self, annotation: object) -> FieldType:
         origin = get_origin(annotation)
         if origin in (list, dict) and not get_args(annotation):  # typing.List and typing.Dict without types
             annotation, origin = origin, None
@@ -211,15 +211,15 @@ class Reader:
             shape = self.shape(inner[0])
             if shape.repeated:
                 raise DefinitionError("a list or a map can be empty, but not None. Remove `| None`.")
-            return Shape(shape.kind, optional=True)
+            return FieldType(shape.kind, optional=True)
         if origin is list:
-            return Shape(self._kind(get_args(annotation)[0]), repeated=True)
+            return FieldType(self._kind(get_args(annotation)[0]), repeated=True)
         if origin is dict:
             key, value = map(self._meant, get_args(annotation))
             if not isinstance(key, type) or key not in KEYS:
                 raise DefinitionError(f"a map's key is of type str, int or bool, not {_called(key)}")
-            return Shape(self._kind(value), repeated=True, key=SCALARS[key])
-        return Shape(self._kind(annotation))
+            return FieldType(self._kind(value), repeated=True, key=SCALARS[key])
+        return FieldType(self._kind(annotation))
 
     def _meant(self, annotation: object) -> object:
         if isinstance(annotation, ForwardRef):
@@ -236,20 +236,20 @@ class Reader:
         except NameError as error:
             raise DefinitionError(unknown_name(error.name or annotation, self._message.name)) from None
 
-    def _kind(self, annotation: object) -> Kind:
+    def _kind(self, annotation: object) -> ValueType:
         while (meant := self._meant(annotation)) is not annotation:
             annotation = meant
         if isinstance(annotation, type) and annotation in _known:
             return _known[annotation].kind
         if annotation is _ITSELF:
-            return Kind(MESSAGE, f".{self._full_name}")
+            return ValueType(MESSAGE, f".{self._full_name}")
         if isinstance(annotation, EnumTypeWrapper):
             generated: EnumDescriptor = annotation.DESCRIPTOR
-            return Kind(FieldDescriptorProto.TYPE_ENUM, f".{generated.full_name}", generated.file.name)
+            return ValueType(FieldDescriptorProto.TYPE_ENUM, f".{generated.full_name}", generated.file.name)
         if isinstance(annotation, type) and issubclass(annotation, Message):
             if getattr(annotation, "DESCRIPTOR", None) is not None:
                 described = annotation.DESCRIPTOR
-                return Kind(MESSAGE, f".{described.full_name}", described.file.name)
+                return ValueType(MESSAGE, f".{described.full_name}", described.file.name)
         elif isinstance(annotation, type) and issubclass(annotation, enum.Enum):
             return self._enum(annotation)
         if get_origin(annotation) in (list, dict):
@@ -262,7 +262,7 @@ class Reader:
         instead = INSTEAD.get(name.partition("[")[0].rpartition(".")[2], f"the supported types are {SUPPORTED}")
         raise DefinitionError(f"a field cannot have the type {name}: {instead}")
 
-    def _enum(self, kind: type[enum.Enum]) -> Kind:
+    def _enum(self, kind: type[enum.Enum]) -> ValueType:
         """Define an enum inside the message, so that its member names cannot conflict with other messages."""
         name = kind.__name__
         if not issubclass(kind, enum.IntEnum):
@@ -285,7 +285,7 @@ class Reader:
             proto.options.allow_alias = True
         scope, path = self._scope({name, *kind.__members__}, name)
         scope.enum_type.append(proto)
-        made = Kind(FieldDescriptorProto.TYPE_ENUM, f".{path}.{name}", python=kind)
+        made = ValueType(FieldDescriptorProto.TYPE_ENUM, f".{path}.{name}", python=kind)
         self._enums[kind] = made
         return made
 

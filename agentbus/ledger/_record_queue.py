@@ -16,7 +16,7 @@ from itertools import chain, repeat
 from math import inf
 from typing import Any, NamedTuple
 
-from ..bidding._decision_history import Decided, job_id
+from ..bidding._decision_history import DecisionRecord, job_id
 from ..bidding._decision_history import written as told_decision
 from ..errors import AgentBusError, Busy
 from ..messaging._serialization import FAILURE_TYPE, NO_CAUSE, Cause, Frame, as_error
@@ -229,7 +229,7 @@ class RecordQueue:
             raise self.shut or Busy(f"{self._room} records wait to be logged: the log is behind; try again")
         return True
 
-    def take_decision(self, decided: Decided) -> None:
+    def take_decision(self, decided: DecisionRecord) -> None:
         """Adds a decision about a job. It is encoded later, when it is written."""
         keep = self._rules.keep(Kind.DECIDED, DECISION, DECISION)
         if keep is not Keep.NOTHING:
@@ -312,7 +312,7 @@ class RecordQueue:
                 return entry
         return write_record(record, len(payload), digest)
 
-    def _decision(self, decided: Decided, _: None, keep: Keep) -> bytes:
+    def _decision(self, decided: DecisionRecord, _: None, keep: Keep) -> bytes:
         record = Record(
             at_us=decided.at_us,
             kind=Kind.DECIDED,

@@ -13,7 +13,7 @@ from .._subjects import check_topic
 from ..errors import (
     StorageFailed,
 )
-from ..transports._interface import Gathering, Stored, Together, Unplaced
+from ..transports._interface import BatchingTransport, StoreBatcher, Stored, UnsequencedMessage
 from ._batching import MessageBatch
 from ._frame_sender import FrameSender
 from ._frames import SingleFrames
@@ -55,7 +55,7 @@ class DurableEventPort(PortBase):
     def keep_writer(self, message: Message, topic: str) -> None:
         """Cache a writer for this type and topic. One such event must have been stored, so that its stream is known."""
         lane, transport, together = self.durable_lane(message, topic, 0), self.bus.transport, None
-        if self.bus.guard is None and isinstance(transport, Gathering):
+        if self.bus.guard is None and isinstance(transport, BatchingTransport):
             together = transport.together(lane.subject)
         self.writers = with_room(self.writers)
         self.writers[type(message), topic or ""] = DurableEventWriter(self.bus, lane, type(message), together)
@@ -138,7 +138,9 @@ class DurableEventWriter:
 
     __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_together")
 
-    def __init__(self, sender: FrameSender, lane: MessageBatch, kind: type[Message], together: Together | None) -> None:
+    def __init__(
+        self, sender: FrameSender, lane: MessageBatch, kind: type[Message], together: StoreBatcher | None
+    ) -> None:
         self._sender = sender
         self._lane = lane
         self._encode = kind.SerializeToString
@@ -147,7 +149,7 @@ class DurableEventWriter:
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
 
-    def add(self, message: Message) -> asyncio.Future[Stored | Unplaced] | None:
+    def add(self, message: Message) -> asyncio.Future[Stored | UnsequencedMessage] | None:
         """Store an event with the others of this loop iteration. Return None if it must be stored separately."""
         sender, together, lane = self._sender, self._together, self._lane
         if together is None or not together.crowded or sender.observed:
@@ -161,7 +163,7 @@ class DurableEventWriter:
         sender.causes.sent_event(lane.subject, (*self._head, number, now_us))
         return together.add(lane.subject, self._frames.encode(payload, number, now_us), f"{self._identity}{number}")
 
-    async def again(self, event: Unplaced, timeout_s: float) -> Stored:
+    async def again(self, event: UnsequencedMessage, timeout_s: float) -> Stored:
         """Store an event again under the same id, because its position in the stream is unknown.
 
         `timeout_s` counts from the first attempt. Raises the same errors as `store_in`.

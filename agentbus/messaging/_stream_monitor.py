@@ -14,7 +14,7 @@ from structlog.typing import FilteringBoundLogger
 
 from .._subjects import matches
 from ..errors import AgentBusError
-from ..transports._interface import Inspecting, Restricted, StreamState, Transport
+from ..transports._interface import Inspecting, RestrictedTransport, StreamState, Transport
 from ..transports._stream_specs import StreamLimits
 from ._durable_streams import DurableStreams, dead_spec, log_spec
 
@@ -125,7 +125,7 @@ class StreamMonitor:
     async def _look_at_content(self, transport: Inspecting) -> None:
         """Remove the payloads of events that the log has dropped. In a realm with identities, the age limit does
         that."""
-        if not isinstance(transport, Restricted) or transport.makes_streams:
+        if not isinstance(transport, RestrictedTransport) or transport.makes_streams:
             await self._streams.drop_content()
 
     async def _look_at_dead(self, transport: Inspecting) -> None:

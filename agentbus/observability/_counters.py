@@ -119,7 +119,7 @@ class NodeStatistics:
     unconfirmed: int = 0
 
 
-class Counted(Protocol):
+class CountedAgent(Protocol):
     """An agent with counters."""
 
     def events(self) -> int:
@@ -131,7 +131,7 @@ class Counted(Protocol):
         ...
 
 
-class Activity:
+class ActivityTracker:
     """Tracks which agents have been active since a reader's last poll.
 
     Checking all agents at once would block the event loop of a large node, so each poll checks only a slice of them.
@@ -140,7 +140,7 @@ class Activity:
         agents: The node's agents by name. The mapping is read again for each pass.
     """
 
-    def __init__(self, agents: Mapping[str, Counted]) -> None:
+    def __init__(self, agents: Mapping[str, CountedAgent]) -> None:
         self._agents = agents
         self._known: dict[str, int | None] = {}  # None: messages were queued, so read the agent again
         self._round: list[str] = []

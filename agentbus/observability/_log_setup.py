@@ -130,7 +130,7 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
         return False
     for handler in ours:
         root.removeHandler(handler)
-    handler = _Handler()
+    handler = _StandardErrorHandler()
     handler.set_name(_HANDLER)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
@@ -143,7 +143,7 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
     return True
 
 
-class _Handler(logging.Handler):
+class _StandardErrorHandler(logging.Handler):
     """Writes records of Python's `logging` to the current standard error."""
 
     def emit(self, record: logging.LogRecord) -> None:

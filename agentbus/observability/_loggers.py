@@ -165,7 +165,7 @@ def traced(error: BaseException | None) -> dict[str, Any]:
     return {"exception": printable_lines("".join(format_exception(error)).rstrip())}
 
 
-class Reports:
+class LogRateLimiter:
     """Counts repeated events, and decides when to log them.
 
     Args:

@@ -19,7 +19,7 @@ from ..agents._middleware import Handler, stack
 from ..approvals import ApprovalDesk
 from ..content._service import Content
 from ..messaging._port import Port
-from ..observability._counters import Activity, NodeStatistics
+from ..observability._counters import ActivityTracker, NodeStatistics
 from ..peers import Electorate, PeerView
 from ._approval_worker import ApprovalWorker
 from ._behavior_worker import BehaviorWorker
@@ -158,7 +158,7 @@ class AgentHost(ABC):
         """The counts of the node that hosts it."""
         return self._node.statistics()
 
-    def node_activity(self) -> Activity:
+    def node_activity(self) -> ActivityTracker:
         """Which agents of the node do something, from now on."""
         return self._node.activity()
 

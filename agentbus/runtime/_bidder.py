@@ -20,9 +20,9 @@ from google.protobuf.message import DecodeError
 from ..agents._behavior_specs import PolicySpec
 from ..agents._bidding_policies import Decision, Past
 from ..agents._host_protocols import AgentView
-from ..bidding._codec import AWARD, CANCELLATION, Award, Called, Cancellation, call_of, proposal, rejection_of
+from ..bidding._codec import AWARD, CANCELLATION, Award, Cancellation, DecodedCall, call_of, proposal, rejection_of
 from ..bidding._contract_net import Terms, invalid
-from ..bidding._contracts import Contract, Engagement
+from ..bidding._contracts import ActiveContract, Contract
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import JobRecords
 from ..errors import Busy, HandlerFailed, Refused, SchemaMismatch
@@ -96,7 +96,7 @@ class Bidder:
         self._offer = offer
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
         self._taken: OrderedDict[JobKey, int] = OrderedDict()  # the number of the award
-        self._engagements: dict[JobKey, Engagement] = {}  # those of them that have not ended
+        self._engagements: dict[JobKey, ActiveContract] = {}  # those of them that have not ended
         self._awards = 0
         self._held = 0
         self._reoffers = Subcontractor(host, spec, self._decide, self._keep)
@@ -140,7 +140,7 @@ class Bidder:
             self._held -= len(known.job)
         return known
 
-    def _answer(self, inbound: Inbound, index: int, key: JobKey, call: Called, queue: float, at_us: int) -> None:
+    def _answer(self, inbound: Inbound, index: int, key: JobKey, call: DecodedCall, queue: float, at_us: int) -> None:
         host, frame = self._host, inbound.frame
         payload, terms, result, broken = call
         if broken:
@@ -185,7 +185,7 @@ class Bidder:
         busy = self._under_way()
         return sum(engagement.contract.cost for engagement in busy) / self._spec.concurrency if busy else 0.0
 
-    def _under_way(self) -> list[Engagement]:
+    def _under_way(self) -> list[ActiveContract]:
         """The jobs that it does, or will do, itself."""
         if not self._engagements:
             return []
@@ -254,7 +254,7 @@ class Bidder:
             price=award.price,
             payment=award.payment,
         )
-        engagement = Engagement(contract)
+        engagement = ActiveContract(contract)
         self._engagements[key] = engagement
         self._taken[key] = number
         if len(self._taken) > OPEN:

@@ -14,7 +14,7 @@ from itertools import islice
 from .._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
-from ..bidding._decision_history import Decisions, written
+from ..bidding._decision_history import DecisionHistory, written
 from ..errors import AgentBusError
 from ..messaging._cause_history import CauseHistory
 from ..messaging._serialization import EPOCH_CHANCE_BITS, full_name
@@ -92,13 +92,13 @@ class DiscoveryService:
         self._alive: tuple[Peer, ...] | None = None
         self._transport: Transport | None = None
         self._inboxes_only = False
-        self._decisions: Decisions | None = None
+        self._decisions: DecisionHistory | None = None
         self._explainer: CauseResponder | None = None
         self._subscriptions: list[Subscription] = []
         self._roll_call: DiscoveryResponder | None = None
         self._started = datetime.fromtimestamp((epoch >> EPOCH_CHANCE_BITS) / 1000, UTC).isoformat()
 
-    def open(self, transport: Transport, decisions: Decisions, *, inboxes_only: bool = False) -> None:
+    def open(self, transport: Transport, decisions: DecisionHistory, *, inboxes_only: bool = False) -> None:
         """Begins to answer; if so told, only into inboxes of the realm: whoever asks unsigned may name any subject."""
         self._transport = transport
         self._roll_call = DiscoveryResponder(transport)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
 from ..messaging._serialization import AgentFailed, clip
-from ..observability._loggers import EVERY_S, REMEMBER, Key, Reports, traced
+from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -33,7 +33,7 @@ class FailureReporter:
         self._log = log
         self._publish = publish
         self._loop = asyncio.get_running_loop()
-        self._reports = Reports(self._loop)
+        self._reports = LogRateLimiter(self._loop)
         self._withheld: dict[Key, Callable[..., object]] = {}  # losses that the rate limit has kept out of the log
         self._timer: asyncio.Handle | None = None
         self._context = copy_context()

@@ -41,7 +41,7 @@ from ..messaging._bus import MAX_HOPS
 from ..messaging._dead_letters import DeadLetters
 from ..messaging._port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
-from ..observability._counters import Activity, AgentStatistics, NodeStatistics
+from ..observability._counters import ActivityTracker, AgentStatistics, NodeStatistics
 from ..observability._loggers import get_logger
 from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
@@ -441,9 +441,9 @@ class Node(Speaker):
             unconfirmed=self.bus.unconfirmed,
         )
 
-    def activity(self) -> Activity:
+    def activity(self) -> ActivityTracker:
         """See `Context.activity`."""
-        return Activity(self.cells)
+        return ActivityTracker(self.cells)
 
     def agent_statistics(self, name: str) -> AgentStatistics:
         """The present counters of one agent. Raises `AgentNotFound`."""

@@ -24,7 +24,7 @@ from ..bidding._award_rules import lowest_bid
 from ..bidding._buyer import Delegation
 from ..bidding._codec import subcontracted
 from ..bidding._contract_net import Terms, invalid
-from ..bidding._contracts import Deal, Engagement
+from ..bidding._contracts import ActiveContract, Deal
 from ..bidding._decision_history import JobKey, job_id
 from ..bidding._job_records import WINDOW_S, JobRecords
 from ..errors import AgentBusError, DeadlineExceeded, Refused, SchemaMismatch
@@ -49,7 +49,7 @@ class WonJob(NamedTuple):
 
     key: JobKey
     order: Inbound
-    engagement: Engagement
+    engagement: ActiveContract
     cost: float
     weight: float
     until_s: float

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 
 from .._subjects import check_name, check_subject
 from ..errors import ConfigurationError, Conflict, StorageFailed, SubjectError
-from ..transports._interface import Restricted, StoredMessage, StreamLimits, StreamSpec, Transport, Write
+from ..transports._interface import RestrictedTransport, StoredMessage, StreamLimits, StreamSpec, Transport, Write
 from ..transports._stream_specs import FOREVER, MARKER, ONE, default
 from ._model import Delete, Entry, Put
 from ._watch import Watch
@@ -174,7 +174,7 @@ class Bucket:
         Watches are not notified. In a realm with identities, agents may not purge. The key is then deleted instead, and
         the deletion marker expires after 60 s.
         """
-        if isinstance(self._transport, Restricted) and not self._transport.makes_streams:
+        if isinstance(self._transport, RestrictedTransport) and not self._transport.makes_streams:
             await self._write(Delete(key, ttl_s=FORGOTTEN_S))
             return 1
         return await self._transport.purge(self.stream, self._subject(key), timeout_s=self._timeout_s)

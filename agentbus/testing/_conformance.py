@@ -23,7 +23,7 @@ from ..transports._interface import Transport, TransportFactory
 from ._conformance_fixtures import (
     BrokerControl,
     Check,
-    Ground,
+    CheckContext,
     is_linked,
     promise,
     refused,
@@ -40,14 +40,14 @@ LOST_S = 10.0
 """The time in seconds within which a transport must notice that its broker has stopped or restarted."""
 
 
-async def broker_gone(ground: Ground, *links: Transport) -> None:
+async def broker_gone(ground: CheckContext, *links: Transport) -> None:
     """Stop the broker, and wait until all of `links` are disconnected."""
     await ground.broker.stop()
     for link in links:
         await ground.until(lambda link=link: not is_linked(link), "a stopped broker was not noticed", within_s=LOST_S)
 
 
-async def broker_back(ground: Ground, *links: Transport) -> None:
+async def broker_back(ground: CheckContext, *links: Transport) -> None:
     """Start the broker, and wait until all of `links` are connected."""
     await ground.broker.start()
     for link in links:
@@ -55,7 +55,7 @@ async def broker_back(ground: Ground, *links: Transport) -> None:
 
 
 @promise("while there is no link send and flush raise NotConnected at once, and nothing is sent later", deadline_s=30.0)
-async def nothing_is_buffered(ground: Ground) -> None:
+async def nothing_is_buffered(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     inbox, subject = ground.inbox(), ground.subject("news")
     await ground.listen(listener, subject, inbox)
@@ -69,7 +69,7 @@ async def nothing_is_buffered(ground: Ground) -> None:
 
 
 @promise("subscriptions, even those made while disconnected, are restored before connected is true", deadline_s=30.0)
-async def subscriptions_outlive_the_link(ground: Ground) -> None:
+async def subscriptions_outlive_the_link(ground: CheckContext) -> None:
     link = await ground.link()
     inbox, added, ended = ground.inbox(), ground.inbox(), ground.inbox()
     subject = ground.subject("news")
@@ -87,7 +87,7 @@ async def subscriptions_outlive_the_link(ground: Ground) -> None:
 
 
 @promise("stored messages survive the broker's restart, and consuming goes on", deadline_s=40.0)
-async def consuming_goes_on(ground: Ground) -> None:
+async def consuming_goes_on(ground: CheckContext) -> None:
     link = await ground.link()
     stream, worker, subject = await ground.stream(link), ground.worker(), ground.subject("log", "a")
     await consume(ground, link, consumer(stream, ack_wait_s=2.0), worker)
@@ -103,7 +103,7 @@ async def consuming_goes_on(ground: Ground) -> None:
 
 
 @promise("store retries until its timeout, across a reconnect, and stores once", deadline_s=40.0)
-async def store_across_an_outage(ground: Ground) -> None:
+async def store_across_an_outage(ground: CheckContext) -> None:
     link = await ground.link()
     stream, worker, subject = await ground.stream(link), ground.worker(ack), ground.subject("log", "a")
     await broker_gone(ground, link)
@@ -131,7 +131,7 @@ OUTAGE: tuple[Check, ...] = (
 )
 
 
-__all__ = ["CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "Ground", "check_transport"]
+__all__ = ["CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "CheckContext", "check_transport"]
 
 CHECKS: Sequence[Check] = (*LIVE, *STREAMS, *JOBS, *STORAGE)
 """The checks that need only a factory."""

@@ -1,6 +1,6 @@
 """The fixtures of conformance checks: connections, isolated subjects, message collectors and bounded waits.
 
-Each `Ground` has a unique realm, so checks can share a broker without interfering. It closes every connection that it
+Each `CheckContext` has a unique realm, so checks on one broker do not interfere. It closes every connection that it
 opened. Deadlines use the time of the running event loop, so checks also work in virtual time.
 """
 
@@ -39,7 +39,7 @@ class BrokerControl(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class ReceivedMessage:
     """One live message as a receiver got it."""
 
     subject: str
@@ -48,7 +48,7 @@ class Message:
     headers: Headers | None
 
 
-class Collected(Generic[ItemT]):
+class ItemCollector(Generic[ItemT]):
     """Collects items in order, so that a check can wait for a number of items instead of sleeping."""
 
     def __init__(self, patience_s: float) -> None:
@@ -78,11 +78,11 @@ class Collected(Generic[ItemT]):
         return self.items
 
 
-class Inbox(Collected[Message]):
+class MessageCollector(ItemCollector[ReceivedMessage]):
     """A receiver that collects live messages."""
 
     def __call__(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        self.add(Message(subject, body, reply, headers))
+        self.add(ReceivedMessage(subject, body, reply, headers))
 
     @property
     def bodies(self) -> list[bytes]:
@@ -93,7 +93,7 @@ class Inbox(Collected[Message]):
         return [message.subject for message in self.items]
 
 
-class Worker(Collected[Job]):
+class JobCollector(ItemCollector[Job]):
     """A receiver that collects jobs, and passes each job to `settle`."""
 
     def __init__(self, patience_s: float, settle: Callable[[Job], None] | None = None) -> None:
@@ -120,7 +120,7 @@ class Worker(Collected[Job]):
         return [job.body for job in self.items]
 
 
-class Ground:
+class CheckContext:
     """The resources of one running check. As an async context manager, it closes its connections and consumers."""
 
     def __init__(
@@ -133,7 +133,7 @@ class Ground:
         self._links: list[Transport] = []
         self._consumptions: list[Consumption] = []
 
-    async def __aenter__(self) -> Ground:
+    async def __aenter__(self) -> CheckContext:
         return self
 
     async def __aexit__(
@@ -163,11 +163,11 @@ class Ground:
         """Build a subject or pattern in this check's realm."""
         return ".".join((self.realm, *tokens))
 
-    def inbox(self) -> Inbox:
-        return Inbox(self.patience_s)
+    def inbox(self) -> MessageCollector:
+        return MessageCollector(self.patience_s)
 
-    def worker(self, settle: Callable[[Job], None] | None = None) -> Worker:
-        return Worker(self.patience_s, settle)
+    def worker(self, settle: Callable[[Job], None] | None = None) -> JobCollector:
+        return JobCollector(self.patience_s, settle)
 
     async def listen(self, link: Transport, subject: str, receiver: Receiver, queue: str = "") -> Subscription:
         """Subscribe, and wait until the broker has registered the subscription."""
@@ -233,7 +233,7 @@ class Check:
     name: str
     promise: str
     deadline_s: float
-    body: Callable[[Ground], Awaitable[None]]
+    body: Callable[[CheckContext], Awaitable[None]]
 
     def __str__(self) -> str:
         return self.name
@@ -245,7 +245,7 @@ class Check:
         try:
             async with (
                 asyncio.timeout(self.deadline_s),
-                Ground(factory, patience_s=patience_s, broker=broker) as ground,
+                CheckContext(factory, patience_s=patience_s, broker=broker) as ground,
             ):
                 await self.body(ground)
         except TimeoutError as error:
@@ -255,10 +255,10 @@ class Check:
             raise AssertionError(f"{self.name}: {self.promise}: {told}") from error
 
 
-def promise(text: str, *, deadline_s: float = 10.0) -> Callable[[Callable[[Ground], Awaitable[None]]], Check]:
+def promise(text: str, *, deadline_s: float = 10.0) -> Callable[[Callable[[CheckContext], Awaitable[None]]], Check]:
     """Turn a coroutine function into a `Check`, whose name is the function's name with dashes."""
 
-    def make(body: Callable[[Ground], Awaitable[None]]) -> Check:
+    def make(body: Callable[[CheckContext], Awaitable[None]]) -> Check:
         name = getattr(body, "__name__", "check").replace("_", "-")
         return Check(name=name, promise=text, deadline_s=deadline_s, body=body)
 
@@ -308,7 +308,7 @@ def is_linked(link: Transport) -> bool:
     return link.connected
 
 
-async def send_until_taken(ground: Ground, link: Transport, subject: str, body: bytes) -> None:
+async def send_until_taken(ground: CheckContext, link: Transport, subject: str, body: bytes) -> None:
     """Wait for the transport to reconnect, and then send a message."""
     await ground.until(lambda: is_linked(link), "the link did not come back after the broker's restart", within_s=10.0)
     try:

@@ -10,14 +10,14 @@ import asyncio
 
 from ..errors import StorageFailed
 from ..transports._interface import ConsumerSpec, Job, StreamSpec, Transport
-from ._conformance_fixtures import Check, Ground, promise, refused_async, require
+from ._conformance_fixtures import Check, CheckContext, promise, refused_async, require
 from ._conformance_streams import ack, consume, consumer, numbered, store
 
 SHORT_ACK_S = 0.5
 
 
 @promise("a consumer starts with the first message in the stream, and gets exactly the messages that match, in order")
-async def filters(ground: Ground) -> None:
+async def filters(ground: CheckContext) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
     for number in range(5):
@@ -37,7 +37,7 @@ async def filters(ground: Ground) -> None:
 
 
 @promise("consumers of different names each get every job")
-async def independent_consumers(ground: Ground) -> None:
+async def independent_consumers(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream = await ground.stream(link)
     await store(link, ground.subject("log", "a"), numbered(5))
@@ -50,7 +50,7 @@ async def independent_consumers(ground: Ground) -> None:
 
 
 @promise("an unsettled job is delivered again after ack_wait_s, each time with the next attempt")
-async def redelivery(ground: Ground) -> None:
+async def redelivery(ground: CheckContext) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
     times: list[float] = []
@@ -70,7 +70,7 @@ async def redelivery(ground: Ground) -> None:
 
 
 @promise("a job that was acknowledged or discarded is never delivered again; settling a second time does nothing")
-async def settled_for_good(ground: Ground) -> None:
+async def settled_for_good(ground: CheckContext) -> None:
     link = await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
 
@@ -92,7 +92,7 @@ async def settled_for_good(ground: Ground) -> None:
 
 
 @promise("retry delivers again, with the next attempt, at once or not before its delay")
-async def retry(ground: Ground) -> None:
+async def retry(ground: CheckContext) -> None:
     link = await ground.link()
     stream, times = await ground.stream(link), list[float]()
 
@@ -114,7 +114,7 @@ async def retry(ground: Ground) -> None:
 
 
 @promise("progress restarts ack_wait_s, so a job that makes progress is not delivered again")
-async def progress(ground: Ground) -> None:
+async def progress(ground: CheckContext) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
     worker = ground.worker()
@@ -129,7 +129,7 @@ async def progress(ground: Ground) -> None:
 
 
 @promise("a job whose receiver raises is delivered again, and the others go on")
-async def job_receiver_that_raises(ground: Ground) -> None:
+async def job_receiver_that_raises(ground: CheckContext) -> None:
     link = await ground.link()
     stream = await ground.stream(link)
 
@@ -147,7 +147,7 @@ async def job_receiver_that_raises(ground: Ground) -> None:
 
 
 @promise("a transport gets no more unsettled jobs than max_in_flight, and competing ones get each job once")
-async def competing_consumers(ground: Ground) -> None:
+async def competing_consumers(ground: CheckContext) -> None:
     storing, links = await ground.link(), [await ground.link(), await ground.link()]
     stream = await ground.stream(storing)
     spec = consumer(stream, max_in_flight=4)
@@ -167,7 +167,7 @@ async def competing_consumers(ground: Ground) -> None:
     require(got == list(range(40)), f"40 jobs, delivered {got}")
 
 
-async def all_seen(ground: Ground, link: Transport, stream: StreamSpec, count: int) -> None:
+async def all_seen(ground: CheckContext, link: Transport, stream: StreamSpec, count: int) -> None:
     """Wait until another consumer has received the whole stream. Any other due deliveries have arrived by then."""
     observer = ground.worker(ack)
     await consume(ground, link, consumer(stream, "observer"), observer)
@@ -175,7 +175,7 @@ async def all_seen(ground: Ground, link: Transport, stream: StreamSpec, count: i
 
 
 @promise("one settlement of max_in_flight jobs brings one more")
-async def max_in_flight(ground: Ground) -> None:
+async def max_in_flight(ground: CheckContext) -> None:
     link, storing = await ground.link(), await ground.link()
     stream, worker = await ground.stream(storing), ground.worker()
     await consume(ground, link, consumer(stream, max_in_flight=3), worker)
@@ -191,7 +191,7 @@ async def max_in_flight(ground: Ground) -> None:
 
 
 @promise("stop ends deliveries, delivered jobs can still be settled, and the next worker resumes at the position")
-async def position_survives_stop(ground: Ground) -> None:
+async def position_survives_stop(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
     spec = consumer(stream, ack_wait_s=1.0)
@@ -214,7 +214,7 @@ async def position_survives_stop(ground: Ground) -> None:
 
 
 @promise("jobs that a closed transport left unsettled are delivered to another transport")
-async def unsettled_at_close(ground: Ground) -> None:
+async def unsettled_at_close(ground: CheckContext) -> None:
     leaving, staying = await ground.link(), await ground.link()
     stream = await ground.stream(staying)
     spec = consumer(stream, ack_wait_s=SHORT_ACK_S)
@@ -230,7 +230,7 @@ async def unsettled_at_close(ground: Ground) -> None:
 
 
 @promise("consume raises StorageFailed if the stream is missing, or if the consumer has other filters")
-async def consume_refused(ground: Ground) -> None:
+async def consume_refused(ground: CheckContext) -> None:
     link = await ground.link()
     missing = ConsumerSpec(stream=f"{ground.realm}-missing", name="billing", filters=(ground.subject("log", ">"),))
     await refused_async(link.consume(missing, ack, timeout_s=2.0), StorageFailed, "consume without a stream")

@@ -10,7 +10,16 @@ from collections import Counter
 
 from ..errors import Closed, PayloadTooLarge, SubjectError
 from ..transports._interface import NO_RESPONDERS, Headers, Transport
-from ._conformance_fixtures import Check, Ground, Inbox, promise, refused, refused_async, require, send_paced
+from ._conformance_fixtures import (
+    Check,
+    CheckContext,
+    MessageCollector,
+    promise,
+    refused,
+    refused_async,
+    require,
+    send_paced,
+)
 
 SUBJECTS = ("a", "b", "a.b", "a.c", "b.b", "a.b.c", "a.b.c.d", "a.x.c", "ab.b", "A.b", "a.bb")
 WILDCARDS = {
@@ -38,7 +47,7 @@ def header_bytes(headers: Headers) -> int:
 
 
 @promise("a pattern receives the subjects that it matches, each once, and no others")
-async def wildcards(ground: Ground) -> None:
+async def wildcards(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     inboxes = {pattern: ground.inbox() for pattern in WILDCARDS}
     for pattern, inbox in inboxes.items():
@@ -53,7 +62,7 @@ async def wildcards(ground: Ground) -> None:
 
 
 @promise("each plain subscription gets each message once, also the sender's own and two of one connection")
-async def fan_out(ground: Ground) -> None:
+async def fan_out(ground: CheckContext) -> None:
     sender, other = await ground.link(), await ground.link()
     inboxes = [ground.inbox() for _ in range(4)]
     subject = ground.subject("news")
@@ -67,7 +76,7 @@ async def fan_out(ground: Ground) -> None:
 
 
 @promise("a queue group gets each message exactly once, and each of its members gets some")
-async def queue_group(ground: Ground) -> None:
+async def queue_group(ground: CheckContext) -> None:
     sender = await ground.link()
     links = [await ground.link() for _ in range(3)]
     crew, guild = [ground.inbox() for _ in links], [ground.inbox() for _ in links]
@@ -87,7 +96,7 @@ async def queue_group(ground: Ground) -> None:
 
 
 @promise("a queue group is one group over all patterns that its members listen on")
-async def queue_group_of_patterns(ground: Ground) -> None:
+async def queue_group_of_patterns(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     members = [ground.inbox(), ground.inbox()]
     await ground.listen(listener, ground.subject("jobs", "*"), members[0], "crew")
@@ -99,7 +108,7 @@ async def queue_group_of_patterns(ground: Ground) -> None:
 
 
 @promise("a queue group goes on without a member that unsubscribed or closed")
-async def queue_group_without_a_member(ground: Ground) -> None:
+async def queue_group_without_a_member(ground: CheckContext) -> None:
     sender, staying, leaving = await ground.link(), await ground.link(), await ground.link()
     subject = ground.subject("jobs")
     kept, gone, closed = ground.inbox(), ground.inbox(), ground.inbox()
@@ -116,7 +125,7 @@ async def queue_group_without_a_member(ground: Ground) -> None:
 
 
 @promise("a draining member gets the messages already routed to it, the others get the rest, and none is lost")
-async def drain(ground: Ground) -> None:
+async def drain(ground: CheckContext) -> None:
     sender, staying, leaving = await ground.link(), await ground.link(), await ground.link()
     subject = ground.subject("jobs")
     kept, gone = ground.inbox(), ground.inbox()
@@ -140,13 +149,13 @@ async def drain(ground: Ground) -> None:
     require(len(gone.items) == before, "a receiver was called after drain and flush")
 
 
-def require_each_once(group: list[Inbox], bodies: list[bytes], what: str) -> None:
+def require_each_once(group: list[MessageCollector], bodies: list[bytes], what: str) -> None:
     counts = Counter(body for member in group for body in member.bodies)
     require(counts == Counter(bodies), f"{what}: {sum(counts.values())} deliveries of {len(bodies)} messages")
 
 
 @promise("a send with a reply to a subject without subscribers is answered once: empty body, Status: 503")
-async def no_responders(ground: Ground) -> None:
+async def no_responders(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     inbox, replies = ground.inbox(), ground.subject("replies")
     await ground.listen(link, f"{replies}.*", inbox)
@@ -162,7 +171,7 @@ async def no_responders(ground: Ground) -> None:
 
 
 @promise("no responders is not reported if there is a silent subscriber, or if there is no reply subject")
-async def no_false_no_responders(ground: Ground) -> None:
+async def no_false_no_responders(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     inbox, heard = ground.inbox(), ground.inbox()
     await ground.listen(link, ground.subject("replies", ">"), inbox)
@@ -181,7 +190,7 @@ async def no_false_no_responders(ground: Ground) -> None:
 
 
 @promise("a reply subject travels with the message, and the answer comes back")
-async def request_and_reply(ground: Ground) -> None:
+async def request_and_reply(ground: CheckContext) -> None:
     asking, answering = await ground.link(), await ground.link()
 
     def answer(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
@@ -199,7 +208,7 @@ async def request_and_reply(ground: Ground) -> None:
 
 
 @promise("messages of one sender to one subject are received in order, each once: 10,000 from each of two senders")
-async def order(ground: Ground) -> None:
+async def order(ground: CheckContext) -> None:
     listener, senders = await ground.link(), [await ground.link(), await ground.link()]
     exact, wide = ground.inbox(), ground.inbox()
     subject = ground.subject("ordered", "all")
@@ -226,7 +235,7 @@ def first_fault(numbers: list[int]) -> str:
 
 
 @promise("a receiver is called after send returned, one message at a time, also when it sends to itself")
-async def not_reentrant(ground: Ground) -> None:
+async def not_reentrant(ground: CheckContext) -> None:
     link = await ground.link()
     subject, heard, depths, inside = ground.subject("echo"), ground.inbox(), list[int](), list[str]()
 
@@ -246,7 +255,7 @@ async def not_reentrant(ground: Ground) -> None:
 
 
 @promise("a receiver that raises harms neither the link, nor other receivers, nor its own later messages")
-async def receiver_that_raises(ground: Ground) -> None:
+async def receiver_that_raises(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     subject, broken, sound = ground.subject("trap"), ground.inbox(), ground.inbox()
 
@@ -266,7 +275,7 @@ async def receiver_that_raises(ground: Ground) -> None:
 
 
 @promise("after unsubscribe no receiver call follows, even for messages in flight; a second call does nothing")
-async def unsubscribe_stops(ground: Ground) -> None:
+async def unsubscribe_stops(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     subject, ended, kept = ground.subject("feed"), ground.inbox(), ground.inbox()
 
@@ -288,7 +297,7 @@ async def unsubscribe_stops(ground: Ground) -> None:
 
 
 @promise("flush returns when the broker has all earlier messages, and its earlier deliveries have arrived")
-async def flush(ground: Ground) -> None:
+async def flush(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     inbox, own = ground.inbox(), ground.inbox()
     subject = ground.subject("flushed")
@@ -304,18 +313,18 @@ async def flush(ground: Ground) -> None:
 
 
 @promise("a body of exactly max_payload is delivered; one byte more is PayloadTooLarge, and the link is untouched")
-async def payload_limit(ground: Ground) -> None:
+async def payload_limit(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     await limit_holds(ground, sender, listener, None)
 
 
 @promise("headers count: body plus encoded headers of exactly max_payload is delivered, one byte more is refused")
-async def payload_limit_with_headers(ground: Ground) -> None:
+async def payload_limit_with_headers(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     await limit_holds(ground, sender, listener, {"Trace-Id": "7" * 300, "K": "v"})
 
 
-async def limit_holds(ground: Ground, sender: Transport, listener: Transport, headers: Headers | None) -> None:
+async def limit_holds(ground: CheckContext, sender: Transport, listener: Transport, headers: Headers | None) -> None:
     inbox, subject = ground.inbox(), ground.subject("big")
     await ground.listen(listener, subject, inbox)
     room = sender.max_payload - (header_bytes(headers) if headers else 0)
@@ -332,7 +341,7 @@ async def limit_holds(ground: Ground, sender: Transport, listener: Transport, he
 
 
 @promise("headers arrive as they were sent; None when there were none")
-async def headers_round_trip(ground: Ground) -> None:
+async def headers_round_trip(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     inbox, subject = ground.inbox(), ground.subject("headed")
     await ground.listen(listener, subject, inbox)
@@ -347,7 +356,7 @@ async def headers_round_trip(ground: Ground) -> None:
 
 
 @promise("any bytes are a body: none at all, line ends, zeros, all values, and text that looks like the protocol")
-async def bodies(ground: Ground) -> None:
+async def bodies(ground: CheckContext) -> None:
     sender, listener = await ground.link(), await ground.link()
     inbox, subject = ground.inbox(), ground.subject("bytes")
     await ground.listen(listener, subject, inbox)
@@ -360,7 +369,7 @@ async def bodies(ground: Ground) -> None:
 
 
 @promise("a pattern that the grammar does not allow is a SubjectError, and the link is untouched")
-async def bad_patterns(ground: Ground) -> None:
+async def bad_patterns(ground: CheckContext) -> None:
     link = await ground.link()
     for pattern in BAD_PATTERNS:
         refused(
@@ -371,7 +380,7 @@ async def bad_patterns(ground: Ground) -> None:
 
 
 @promise("close writes what is pending; a second close does nothing; then send, subscribe and store raise Closed")
-async def closed(ground: Ground) -> None:
+async def closed(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     heard, own, subject = ground.inbox(), ground.inbox(), ground.subject("last")
     await ground.listen(other, subject, heard)

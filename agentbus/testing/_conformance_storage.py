@@ -10,10 +10,10 @@ from dataclasses import replace
 
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed
 from ..transports._interface import StoredMessage, StreamLimits, StreamSpec, Transport, Write
-from ._conformance_fixtures import Check, Collected, Ground, is_linked, promise, refused_async, require
+from ._conformance_fixtures import Check, CheckContext, ItemCollector, is_linked, promise, refused_async, require
 
 
-async def keys(ground: Ground, link: Transport, **settings: object) -> StreamSpec:
+async def keys(ground: CheckContext, link: Transport, **settings: object) -> StreamSpec:
     """Create a small stream with the settings that a key-value store needs."""
     wanted: dict[str, object] = {"per_subject": 1, "batches": True, "message_ttl": True, **settings}
     spec = replace(ground.stream_spec("kv"), **wanted)  # pyright: ignore[reportArgumentType]
@@ -21,7 +21,7 @@ async def keys(ground: Ground, link: Transport, **settings: object) -> StreamSpe
     return spec
 
 
-class Followed(Collected[StoredMessage]):
+class StoredMessageCollector(ItemCollector[StoredMessage]):
     """A receiver that collects the messages of a follower."""
 
     def __call__(self, message: StoredMessage) -> None:
@@ -32,8 +32,10 @@ class Followed(Collected[StoredMessage]):
         return [message.body for message in self.items]
 
 
-async def follow(ground: Ground, link: Transport, spec: StreamSpec, after: int | None, *filters: str) -> Followed:
-    followed = Followed(ground.patience_s)
+async def follow(
+    ground: CheckContext, link: Transport, spec: StreamSpec, after: int | None, *filters: str
+) -> StoredMessageCollector:
+    followed = StoredMessageCollector(ground.patience_s)
     consumption = await link.follow(
         spec.name, filters or spec.subjects, followed, after=after, timeout_s=ground.patience_s
     )
@@ -42,7 +44,7 @@ async def follow(ground: Ground, link: Transport, spec: StreamSpec, after: int |
 
 
 @promise("of writers that expect the same sequence one is stored, and the others get Conflict")
-async def compare_and_set(ground: Ground) -> None:
+async def compare_and_set(ground: CheckContext) -> None:
     one, other = await ground.link(), await ground.link()
     spec, subject = await keys(ground, one), ground.subject("kv", "a")
     expected = 0
@@ -64,7 +66,7 @@ async def compare_and_set(ground: Ground) -> None:
 
 
 @promise("compare-and-set among a pattern's messages makes writers of different subjects exclude one another")
-async def compare_and_set_among(ground: Ground) -> None:
+async def compare_and_set_among(ground: CheckContext) -> None:
     one, other = await ground.link(), await ground.link()
     spec = await keys(ground, one)
     subjects, among = [ground.subject("kv", name, "x") for name in ("a", "b")], ground.subject("kv", "*", "x")
@@ -91,7 +93,7 @@ async def compare_and_set_among(ground: Ground) -> None:
 
 
 @promise("a message stored with an expectation is a duplicate when it is stored again, also when another followed")
-async def expectation_again(ground: Ground) -> None:
+async def expectation_again(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     await keys(ground, link)
     subject = ground.subject("kv", "a")
@@ -106,7 +108,7 @@ async def expectation_again(ground: Ground) -> None:
 
 
 @promise("a message with ttl_s expires, after which the expected sequence is 0; fractions are refused")
-async def time_to_live(ground: Ground) -> None:
+async def time_to_live(ground: CheckContext) -> None:
     link = await ground.link()
     spec = await keys(ground, link)
     subject, lasting = ground.subject("kv", "a"), ground.subject("kv", "b")
@@ -122,7 +124,7 @@ async def time_to_live(ground: Ground) -> None:
 
 
 @promise("per_subject keeps that number of the newest messages of each subject")
-async def per_subject(ground: Ground) -> None:
+async def per_subject(ground: CheckContext) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=2)
     for number in range(5):
@@ -136,7 +138,7 @@ async def per_subject(ground: Ground) -> None:
 
 
 @promise("a stream that refuses when it is full drops nothing, but accepts a message that replaces another")
-async def refuse_when_full(ground: Ground) -> None:
+async def refuse_when_full(ground: CheckContext) -> None:
     link = await ground.link()
     limits = StreamLimits(max_bytes=1 << 20, max_age_s=0.0, max_messages=2)
     spec = await keys(ground, link, limits=limits, refuse_when_full=True)
@@ -150,7 +152,7 @@ async def refuse_when_full(ground: Ground) -> None:
 
 
 @promise("a batch is stored whole with adjacent sequences, or, if one expectation fails, not at all; once for one id")
-async def batches(ground: Ground) -> None:
+async def batches(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     spec = await keys(ground, link)
     a, b, c = (ground.subject("kv", name) for name in "abc")
@@ -177,7 +179,7 @@ async def batches(ground: Ground) -> None:
 
 
 @promise("only one of several batches with the same subjects and expectations is stored")
-async def batches_at_once(ground: Ground) -> None:
+async def batches_at_once(ground: CheckContext) -> None:
     links = [await ground.link(), await ground.link()]
     spec = await keys(ground, links[0])
     subjects = [ground.subject("kv", name) for name in "abcd"]
@@ -197,7 +199,7 @@ async def batches_at_once(ground: Ground) -> None:
 
 
 @promise("a batch that no stream can take whole is refused, and nothing of it is stored")
-async def batches_refused(ground: Ground) -> None:
+async def batches_refused(ground: CheckContext) -> None:
     link = await ground.link()
     spec = await keys(ground, link, batches=False)
     a, b = ground.subject("kv", "a"), ground.subject("kv", "b")
@@ -210,7 +212,7 @@ async def batches_refused(ground: Ground) -> None:
 
 
 @promise("last, after and subjects read stored messages by pattern, and raise StorageFailed for a missing stream")
-async def reads(ground: Ground) -> None:
+async def reads(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     spec = await keys(ground, link, per_subject=-1)
     a, b, every = ground.subject("kv", "a"), ground.subject("kv", "b"), ground.subject("kv", "*")
@@ -234,7 +236,7 @@ async def reads(ground: Ground) -> None:
 
 
 @promise("purge drops matching messages, below `before` if given, and they do not count for `expected`")
-async def purge(ground: Ground) -> None:
+async def purge(ground: CheckContext) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=-1)
     a, b = ground.subject("kv", "a"), ground.subject("kv", "b")
@@ -251,7 +253,7 @@ async def purge(ground: Ground) -> None:
 
 
 @promise("a follower gets matching stored messages after a sequence and then new ones, in order, until stop")
-async def follow_after(ground: Ground) -> None:
+async def follow_after(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     spec = await keys(ground, link, per_subject=-1)
     a, b, c = (ground.subject("kv", name) for name in "abc")
@@ -264,7 +266,7 @@ async def follow_after(ground: Ground) -> None:
     await followed.wait(len(wanted), "messages")
     require(followed.bodies == [b"%d" % number for number in wanted], f"received {followed.bodies}")
     require([message.sequence for message in followed.items] == [n + 1 for n in wanted], "sequences differ")
-    late = Followed(ground.patience_s)
+    late = StoredMessageCollector(ground.patience_s)
     consumption = await other.follow(spec.name, [a], late, after=0)
     await late.wait(7, "messages")
     consumption.stop()
@@ -276,7 +278,7 @@ async def follow_after(ground: Ground) -> None:
 
 
 @promise("a follower without a start sequence gets the newest message of each subject first")
-async def follow_newest(ground: Ground) -> None:
+async def follow_newest(ground: CheckContext) -> None:
     link = await ground.link()
     spec = await keys(ground, link, per_subject=-1)
     for number in range(6):
@@ -289,10 +291,10 @@ async def follow_newest(ground: Ground) -> None:
 
 
 @promise("a follower's receiver that raises harms neither it nor others")
-async def follow_receiver_that_raises(ground: Ground) -> None:
+async def follow_receiver_that_raises(ground: CheckContext) -> None:
     link = await ground.link()
     spec, subject = await keys(ground, link, per_subject=-1), ground.subject("kv", "a")
-    told: Collected[bytes] = Collected(ground.patience_s)
+    told: ItemCollector[bytes] = ItemCollector(ground.patience_s)
 
     def receive(message: StoredMessage) -> None:
         told.add(message.body)
@@ -307,7 +309,7 @@ async def follow_receiver_that_raises(ground: Ground) -> None:
 
 
 @promise("across the broker's restart a follower leaves out nothing and repeats nothing", deadline_s=40.0)
-async def follow_goes_on(ground: Ground) -> None:
+async def follow_goes_on(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     spec, subject = await keys(ground, link, per_subject=-1), ground.subject("kv", "a")
     followed = await follow(ground, other, spec, 0)
@@ -324,7 +326,7 @@ async def follow_goes_on(ground: Ground) -> None:
 
 
 @promise("compare and set across the broker's restart is stored once, without a false Conflict", deadline_s=40.0)
-async def compare_and_set_across_an_outage(ground: Ground) -> None:
+async def compare_and_set_across_an_outage(ground: CheckContext) -> None:
     link = await ground.link()
     spec, subject = await keys(ground, link), ground.subject("kv", "a")
     stored = 0

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from ..errors import PayloadTooLarge, StorageFailed
 from ..transports._interface import ConsumerSpec, Consumption, Job, StreamSpec, Transport
-from ._conformance_fixtures import Check, Ground, promise, refused_async, require
+from ._conformance_fixtures import Check, CheckContext, promise, refused_async, require
 
 
 def consumer(
@@ -31,7 +31,9 @@ def consumer(
     )
 
 
-async def consume(ground: Ground, link: Transport, spec: ConsumerSpec, receiver: Callable[[Job], None]) -> Consumption:
+async def consume(
+    ground: CheckContext, link: Transport, spec: ConsumerSpec, receiver: Callable[[Job], None]
+) -> Consumption:
     return ground.running(await link.consume(spec, receiver, timeout_s=ground.patience_s))
 
 
@@ -49,7 +51,7 @@ def numbered(count: int, first: int = 0) -> list[bytes]:
 
 
 @promise("store returns the stream and a growing sequence; the job has the same subject, body, headers and sequence")
-async def store_and_consume(ground: Ground) -> None:
+async def store_and_consume(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream = await ground.stream(link)
     headers, body = {"Trace-Id": "abc"}, bytes(range(256))
@@ -68,7 +70,7 @@ async def store_and_consume(ground: Ground) -> None:
 
 
 @promise("a message id stored before is a duplicate with the first one's sequence, and is delivered once")
-async def duplicate_ids(ground: Ground) -> None:
+async def duplicate_ids(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
     first = await link.store(subject, b"one", message_id="same")
@@ -84,7 +86,7 @@ async def duplicate_ids(ground: Ground) -> None:
 
 
 @promise("a message id is forgotten after the duplicate window")
-async def duplicate_window(ground: Ground) -> None:
+async def duplicate_window(ground: CheckContext) -> None:
     link = await ground.link()
     await ground.stream(link, duplicate_window_s=0.2)
     subject = ground.subject("log", "a")
@@ -95,7 +97,7 @@ async def duplicate_window(ground: Ground) -> None:
 
 
 @promise("store to a subject of no stream is StorageFailed, within its time")
-async def store_nowhere(ground: Ground) -> None:
+async def store_nowhere(ground: CheckContext) -> None:
     link = await ground.link()
     started = asyncio.get_running_loop().time()
     lost = link.store(ground.subject("nowhere"), b"", message_id="m1", timeout_s=1.0)
@@ -104,7 +106,7 @@ async def store_nowhere(ground: Ground) -> None:
 
 
 @promise("store of more than max_payload is PayloadTooLarge, and the link is untouched")
-async def store_too_large(ground: Ground) -> None:
+async def store_too_large(ground: CheckContext) -> None:
     link = await ground.link()
     await ground.stream(link)
     too_large = link.store(ground.subject("log", "a"), b"x" * (link.max_payload + 1), message_id="m1")
@@ -113,7 +115,7 @@ async def store_too_large(ground: Ground) -> None:
 
 
 @promise("durable messages are not received by live subscribers of other subjects, nor live ones by consumers")
-async def stored_apart_from_live(ground: Ground) -> None:
+async def stored_apart_from_live(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream, inbox, worker = await ground.stream(link), ground.inbox(), ground.worker(ack)
     await ground.listen(other, ground.subject("live", ">"), inbox)
@@ -128,7 +130,7 @@ async def stored_apart_from_live(ground: Ground) -> None:
 
 
 @promise("ensure_stream keeps a stream's messages, and changes its limits where they differ")
-async def ensure_stream(ground: Ground) -> None:
+async def ensure_stream(ground: CheckContext) -> None:
     link, other = await ground.link(), await ground.link()
     stream, subject = await ground.stream(link), ground.subject("log", "a")
     await store(link, subject, numbered(5))
@@ -143,7 +145,7 @@ async def ensure_stream(ground: Ground) -> None:
 
 
 @promise("max_messages drops the oldest")
-async def max_messages(ground: Ground) -> None:
+async def max_messages(ground: CheckContext) -> None:
     link, worker = await ground.link(), ground.worker(ack)
     stream = await ground.stream(link, max_messages=3)
     await store(link, ground.subject("log", "a"), numbered(10))
@@ -153,7 +155,7 @@ async def max_messages(ground: Ground) -> None:
 
 
 @promise("max_bytes drops the oldest")
-async def max_bytes(ground: Ground) -> None:
+async def max_bytes(ground: CheckContext) -> None:
     link, worker = await ground.link(), ground.worker(ack)
     stream = await ground.stream(link, max_bytes=10_000)
     for number in range(20):
@@ -166,7 +168,7 @@ async def max_bytes(ground: Ground) -> None:
 
 
 @promise("max_age_s drops older messages")
-async def max_age(ground: Ground) -> None:
+async def max_age(ground: CheckContext) -> None:
     link, worker, subject = await ground.link(), ground.worker(ack), ground.subject("log", "a")
     stream = await ground.stream(link, max_age_s=1.0, duplicate_window_s=0.5)
     await store(link, subject, [b"old"])

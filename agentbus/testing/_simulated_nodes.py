@@ -37,7 +37,7 @@ class NodeOptions(TypedDict, total=False):
     drain_s: float
 
 
-class Member:
+class NodeController:
     """Controls one named node across all its restarts.
 
     Args:
@@ -55,7 +55,7 @@ class Member:
         name: str,
         agents: Sequence[Agent] | Mapping[str, Agent],
         options: NodeOptions,
-        surroundings: Surroundings,
+        surroundings: SimulationEnvironment,
     ) -> None:
         self.name = name
         self.node: SimulatedNode | None = None
@@ -113,7 +113,7 @@ class Member:
         return [again(agent) for agent in self._agents]
 
 
-class Surroundings:
+class SimulationEnvironment:
     """The values that all nodes of a simulation share.
 
     Args:
@@ -136,27 +136,27 @@ class Surroundings:
         return EPOCH_S + self._now()
 
 
-class Members:
+class NodeRegistry:
     """All nodes of a simulation by name, in creation order. ``broker`` is a valid member name, but not a node."""
 
-    def __init__(self, surroundings: Surroundings) -> None:
+    def __init__(self, surroundings: SimulationEnvironment) -> None:
         self._around = surroundings
-        self._members: dict[str, Member] = {}
+        self._members: dict[str, NodeController] = {}
 
-    def __iter__(self) -> Iterator[Member]:
+    def __iter__(self) -> Iterator[NodeController]:
         return iter(self._members.values())
 
-    def __reversed__(self) -> Iterator[Member]:
+    def __reversed__(self) -> Iterator[NodeController]:
         return reversed(self._members.values())
 
-    def add(self, name: str, agents: Sequence[Agent] | Mapping[str, Agent], options: NodeOptions) -> Member:
+    def add(self, name: str, agents: Sequence[Agent] | Mapping[str, Agent], options: NodeOptions) -> NodeController:
         """Add a node. Raises `ConfigurationError` if the name is taken."""
         if name in self._members or name == BROKER:
             raise ConfigurationError(f"there is a member {name!r} already: choose another name, or restart that one")
-        member = self._members[name] = Member(name, agents, options, self._around)
+        member = self._members[name] = NodeController(name, agents, options, self._around)
         return member
 
-    def get(self, name: str) -> Member:
+    def get(self, name: str) -> NodeController:
         """Return the named node. Raises `ConfigurationError` if there is none."""
         self.check([name])
         if name == BROKER:

@@ -18,9 +18,9 @@ from ..agents._supervision import Supervision
 from ..errors import Closed
 from ..runtime._node import Node
 from ..transports._interface import ConsumerSpec, Headers, Job, Receiver, StoredMessage
-from ..transports.memory._consumer import Pull
-from ..transports.memory._ordered_consumer import Following
-from ..transports.memory._subscription_trie import Interest
+from ..transports.memory._consumer import PullSubscription
+from ..transports.memory._ordered_consumer import MemoryOrderedConsumer
+from ..transports.memory._subscription_trie import MemorySubscription
 from ..transports.memory._transport import MemoryBroker, MemoryTransport
 
 
@@ -62,13 +62,15 @@ class SimulatedTransport(MemoryTransport):
         super().__init__(broker, name=process.name)
         self._process = process
 
-    def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Interest:
+    def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> MemorySubscription:
         def receive(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
             self._process.run(receiver, subject, body, reply, headers)
 
         return super().subscribe(subject, receive, queue)
 
-    async def consume(self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0) -> Pull:
+    async def consume(
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+    ) -> PullSubscription:
         return await super().consume(spec, lambda job: self._process.run(receiver, job), timeout_s=timeout_s)
 
     async def follow(
@@ -79,7 +81,7 @@ class SimulatedTransport(MemoryTransport):
         *,
         after: int | None = None,
         timeout_s: float = 5.0,
-    ) -> Following:
+    ) -> MemoryOrderedConsumer:
         def receive(message: StoredMessage) -> None:
             self._process.run(receiver, message)
 

@@ -25,7 +25,7 @@ from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
 from ._errors import BackgroundFailed, SimulationFailed, TasksLeft
 from ._event_log import EventLog
-from ._simulated_nodes import Members, NodeOptions, Surroundings
+from ._simulated_nodes import NodeOptions, NodeRegistry, SimulationEnvironment
 from ._virtual_time import VirtualTimeLoop, describe_tasks
 
 LogEntry = MutableMapping[str, Any]
@@ -67,7 +67,7 @@ class Simulation:
         self._broker = MemoryBroker(
             "simulation", rng=self._derive("network"), reconnect_s=RECONNECT_S, on_event=self.log.record
         )
-        self._members = Members(Surroundings(self._broker, self.log, self.now, self._derive))
+        self._members = NodeRegistry(SimulationEnvironment(self._broker, self.log, self.now, self._derive))
 
     # -- running ---------------------------------------------------------------------------------------------------
 

@@ -507,7 +507,7 @@ class FrameGuard(Protocol):
 
 
 @runtime_checkable
-class Restricted(Protocol):
+class RestrictedTransport(Protocol):
     """A transport that may lack the permission to create, change and purge streams. Other transports always have it."""
 
     makes_streams: bool
@@ -548,7 +548,7 @@ TOGETHER_S = 1.0
 """The maximum time in seconds until a message that was added to a batch has a result."""
 
 
-class Unplaced(NamedTuple):
+class UnsequencedMessage(NamedTuple):
     """The result for a batched message whose sequence number is unknown.
 
     Attributes:
@@ -564,7 +564,7 @@ class Unplaced(NamedTuple):
     sent_s: float
 
 
-class Together(Protocol):
+class StoreBatcher(Protocol):
     """Batches the messages that are published to one stream in one loop iteration.
 
     Attributes:
@@ -573,7 +573,7 @@ class Together(Protocol):
 
     crowded: bool
 
-    def add(self, subject: str, body: bytes, message_id: str) -> Future[Stored | Unplaced] | None:
+    def add(self, subject: str, body: bytes, message_id: str) -> Future[Stored | UnsequencedMessage] | None:
         """Store a message at the end of this loop iteration. `message_id` must be printable.
 
         Returns None if the caller must store the message individually.
@@ -582,10 +582,10 @@ class Together(Protocol):
 
 
 @runtime_checkable
-class Gathering(Protocol):
+class BatchingTransport(Protocol):
     """An optional interface of transports that can batch stored messages."""
 
-    def together(self, subject: str) -> Together | None:
+    def together(self, subject: str) -> StoreBatcher | None:
         """Return the batcher for a subject, or None if its stream is not known yet or does not allow batching."""
         ...
 

@@ -11,7 +11,7 @@ import pytest
 import structlog
 from structlog.typing import FilteringBoundLogger
 
-from agentbus.bidding._decision_history import LONGEST, Decisions, written
+from agentbus.bidding._decision_history import LONGEST, DecisionHistory, written
 from agentbus.errors import NoBids
 
 LOG: FilteringBoundLogger = structlog.get_logger()
@@ -22,7 +22,7 @@ class Parcel:
 
 
 def test_an_error_is_kept_by_its_words_without_what_was_in_hand() -> None:
-    decisions = Decisions(lambda: 0)
+    decisions = DecisionHistory(lambda: 0)
 
     def fail() -> weakref.ref[Parcel]:
         parcel = Parcel()
@@ -60,14 +60,14 @@ class Unspeakable:
     ],
 )
 def test_whatever_a_cost_returned_it_can_be_told(fact: object, told: object) -> None:
-    decisions = Decisions(lambda: 0)
+    decisions = DecisionHistory(lambda: 0)
     decisions.note(LOG, ("buyer", 1, 1), "anna", "refused", ("cost",), (fact,))
     (entry,) = decisions.of("")
     assert json.loads(written("n", entry))["facts"] == {"cost": told}
 
 
 def test_a_decision_is_of_the_time_at_which_its_maker_looked_at_the_clock() -> None:
-    decisions = Decisions(lambda: 7)
+    decisions = DecisionHistory(lambda: 7)
     decisions.note(LOG, ("buyer", 1, 1), "anna", "bid", ("bid",), (1.0,), 5)
     decisions.note(LOG, ("buyer", 1, 1), "buyer", "awarded", ("bid",), (1.0,))
     assert [(entry.agent, entry.at_us) for entry in decisions.of("buyer:1:1")] == [("anna", 5), ("buyer", 7)]

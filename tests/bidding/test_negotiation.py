@@ -28,7 +28,7 @@ from agentbus.bidding._contract_net import (
     Tick,
     Withdrawn,
 )
-from agentbus.bidding._job_records import Audience
+from agentbus.bidding._job_records import KnownBidders
 from agentbus.errors import (
     AllFailed,
     Busy,
@@ -309,7 +309,7 @@ def test_when_more_are_silent_at_once_than_can_be_replaced_all_are_waited_for() 
 
 
 def test_who_has_answered_is_expected_and_who_was_silent_is_not_until_it_is_heard() -> None:
-    known = Audience()
+    known = KnownBidders()
     assert known.expected() == set()
     known.heard("a")
     known.look({"b": 1, "mute": 1}, 0.0)
@@ -327,7 +327,7 @@ def test_who_has_answered_is_expected_and_who_was_silent_is_not_until_it_is_hear
 
 
 def test_who_has_gone_is_forgotten_however_many_come_and_go() -> None:
-    known = Audience()
+    known = KnownBidders()
     for number in range(1000):
         known.look({f"guest-{number}": number}, float(number))
         known.missed({f"guest-{number}"})

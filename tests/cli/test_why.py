@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, on, rpc
-from agentbus.bidding._decision_history import KEPT, TOLD, Decisions, written
+from agentbus.bidding._decision_history import KEPT, TOLD, DecisionHistory, written
 from agentbus.cli._common_options import again
 from agentbus.cli._main import parse
 from agentbus.cli.commands._why._job_decisions import read_decisions
@@ -302,7 +302,7 @@ class _Log:
 
 
 def test_what_is_kept_is_bounded_and_what_is_told_is_json() -> None:
-    decisions = Decisions(lambda: 1_000_000)
+    decisions = DecisionHistory(lambda: 1_000_000)
     for number in range(KEPT + 10):
         facts = {"cost": float("nan"), "weight": object(), "reason": ValueError("x" * 1000)}
         decisions.note(_Log(), ("desk", 1, number), "anna", "refused", tuple(facts), tuple(facts.values()))  # type: ignore[arg-type]

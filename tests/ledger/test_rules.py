@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agentbus.bidding._decision_history import Decisions
+from agentbus.bidding._decision_history import DecisionHistory
 from agentbus.errors import Busy, ConfigurationError, LedgerInvalid, SubjectError
 from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
 from agentbus.ledger._codec import ROOM, write_record
@@ -189,7 +189,7 @@ class _Log:
 
 
 def test_decisions_are_handed_on_as_they_are_made() -> None:
-    decisions, log = Decisions(lambda: 5), _Log()
+    decisions, log = DecisionHistory(lambda: 5), _Log()
     queue = intake()
     end = decisions.hand_to(queue.take_decision)
     decisions.note(log, ("desk", 1, 2), "anna", "bid", ("cost",), (2.5,))  # type: ignore[arg-type]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus.observability._counters import AT_ONCE, CHANGED, LOOKS, Activity, AgentStatistics, Counters
+from agentbus.observability._counters import AT_ONCE, CHANGED, LOOKS, ActivityTracker, AgentStatistics, Counters
 
 
 class Counting:
@@ -19,13 +19,13 @@ class Counting:
         return AgentStatistics(name=self.name, state="running", restarts=0, queued=self.queued, behaviors=behaviors)
 
 
-def changed(activity: Activity) -> list[str]:
+def changed(activity: ActivityTracker) -> list[str]:
     return [agent.name for agent in activity.look()]
 
 
 def test_a_look_returns_who_is_new_who_has_counted_and_whose_messages_wait() -> None:
     agents = {name: Counting(name) for name in "abc"}
-    activity = Activity(agents)
+    activity = ActivityTracker(agents)
     assert changed(activity) == ["a", "b", "c"]
     assert changed(activity) == []
     agents["a"].counters.received += 1
@@ -39,7 +39,7 @@ def test_a_look_returns_who_is_new_who_has_counted_and_whose_messages_wait() -> 
 
 def test_who_has_gone_is_told_once() -> None:
     agents = {name: Counting(name) for name in "ab"}
-    activity = Activity(agents)
+    activity = ActivityTracker(agents)
     activity.look()
     del agents["a"]
     assert changed(activity) == []
@@ -49,7 +49,7 @@ def test_who_has_gone_is_told_once() -> None:
     assert changed(activity) == ["a"]
 
 
-def round_of(activity: Activity) -> list[list[str]]:
+def round_of(activity: ActivityTracker) -> list[list[str]]:
     parts = [changed(activity)]
     while not activity.complete:
         parts.append(changed(activity))
@@ -58,7 +58,7 @@ def round_of(activity: Activity) -> list[list[str]]:
 
 def test_many_are_looked_at_in_parts_smaller_ones_if_much_has_changed() -> None:
     for count, looks in ((AT_ONCE, 1), (AT_ONCE + 1, 2), (20 * AT_ONCE, LOOKS)):
-        activity = Activity({f"a-{number}": Counting(f"a-{number}") for number in range(count)})
+        activity = ActivityTracker({f"a-{number}": Counting(f"a-{number}") for number in range(count)})
         parts = round_of(activity)
         assert sum(map(len, parts)) == len({name for part in parts for name in part}) == count
         assert max(map(len, parts)) == max(AT_ONCE, count // LOOKS) // CHANGED

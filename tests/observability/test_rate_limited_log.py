@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from agentbus.observability._loggers import REMEMBER, Reports
+from agentbus.observability._loggers import REMEMBER, LogRateLimiter
 from agentbus.testing import Simulation
 
 KEY = ("failed", "hall", "hear")
@@ -12,7 +12,7 @@ KEY = ("failed", "hall", "hear")
 
 def test_a_kind_is_reported_once_a_second_with_what_was_held_back() -> None:
     async def scenario(sim: Simulation) -> None:
-        reports = Reports(asyncio.get_running_loop())
+        reports = LogRateLimiter(asyncio.get_running_loop())
         assert reports.due(KEY) == 1
         assert [reports.due(KEY) for _ in range(5)] == [0] * 5
         assert reports.due(("other", "", ""), 7) == 7
@@ -26,13 +26,13 @@ def test_a_kind_is_reported_once_a_second_with_what_was_held_back() -> None:
 
 
 async def test_once_is_once() -> None:
-    reports = Reports(asyncio.get_running_loop())
+    reports = LogRateLimiter(asyncio.get_running_loop())
     assert reports.once(KEY)
     assert not reports.once(KEY)
 
 
 async def test_what_is_remembered_is_bounded() -> None:
-    reports = Reports(asyncio.get_running_loop())
+    reports = LogRateLimiter(asyncio.get_running_loop())
     for number in range(REMEMBER + 10):
         assert reports.due(("malformed", str(number), "")) == 1
     assert len(reports._last) == REMEMBER

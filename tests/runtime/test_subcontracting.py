@@ -14,7 +14,7 @@ from agentbus import Agent, Context, Node, Supervision, cooperative, hybrid, sec
 from agentbus.agents._bidding_policies import Past
 from agentbus.bidding._codec import AWARD, PROPOSAL, SUBCONTRACTED, Proposal, Subcontracted
 from agentbus.bidding._contract_net import Terms
-from agentbus.bidding._decision_history import Decided
+from agentbus.bidding._decision_history import DecisionRecord
 from agentbus.bidding._job_records import JobRecords
 from agentbus.errors import AllFailed, InvalidBid, NoBids, Refused, SchemaMismatch
 from agentbus.messaging._serialization import PLAIN, Frame, decode_frame, encode_frame
@@ -153,7 +153,7 @@ def test_what_it_saves_is_shared_by_the_weight(later: float, payment: float) -> 
     """A hybrid bids 1.5 for what costs it 1, and is to get half of the way to the price, 3. Behind another job it would
     cost it 2, and b has become cheaper: half of what that saves is the buyer's."""
 
-    async def scenario(sim: Simulation) -> tuple[Any, list[Decided]]:
+    async def scenario(sim: Simulation) -> tuple[Any, list[DecisionRecord]]:
         nodes = await nodes_of(sim, a=Half(1.0), b=Fickle(3.0, later))
         deals = await at_once(nodes["buyer"], 2, award=second_price())
         return deals, list(nodes["a"].bus.shared(JobRecords).decisions.of(deals[1].job))

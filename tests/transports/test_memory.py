@@ -17,11 +17,11 @@ from structlog.testing import capture_logs
 
 from agentbus._subjects import matches
 from agentbus.errors import Closed, NotConnected, PayloadTooLarge, StorageFailed, SubjectError
-from agentbus.testing._conformance_fixtures import Inbox, Worker
+from agentbus.testing._conformance_fixtures import JobCollector, MessageCollector
 from agentbus.transports._interface import ConsumerSpec, LinkState, StreamLimits, StreamSpec
-from agentbus.transports.memory._connection import Link
+from agentbus.transports.memory._connection import MemoryConnection
 from agentbus.transports.memory._stream import overlap
-from agentbus.transports.memory._subscription_trie import Interest, Routes
+from agentbus.transports.memory._subscription_trie import MemorySubscription, SubscriptionTrie
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
 
@@ -36,7 +36,7 @@ async def test_named_brokers_are_shared_within_a_loop() -> None:
     assert MemoryBroker.named("city") is MemoryBroker.named("city")
     assert MemoryBroker.named("city") is not MemoryBroker.named("village")
     one, two = await connected(MemoryBroker.named("city")), await connected(MemoryBroker.named("city"))
-    inbox = Inbox(5.0)
+    inbox = MessageCollector(5.0)
     one.subscribe("news", inbox)
     await one.flush()
     two.send("news", b"hello")
@@ -127,7 +127,7 @@ async def test_send_refuses_a_bad_subject_and_wildcards() -> None:
 
 async def test_what_is_sent_in_one_turn_is_bounded_and_writable_waits() -> None:
     broker = MemoryBroker(max_waiting=4 << 20)
-    transport, inbox = await connected(broker), Inbox(5.0)
+    transport, inbox = await connected(broker), MessageCollector(5.0)
     transport.subscribe("big", inbox)
     for _ in range(3):
         transport.send("big", bytes(1 << 20))
@@ -150,7 +150,7 @@ async def test_a_smaller_payload_limit_can_be_set() -> None:
 
 
 async def test_headers_are_those_at_the_time_of_sending() -> None:
-    transport, inbox = await connected(MemoryBroker()), Inbox(5.0)
+    transport, inbox = await connected(MemoryBroker()), MessageCollector(5.0)
     transport.subscribe("a", inbox)
     headers = {"K": "before"}
     transport.send("a", b"", "", headers)
@@ -176,7 +176,7 @@ async def test_failing_receivers_are_counted_and_logged_once_a_second() -> None:
 
 async def test_the_route_cache_is_bounded_and_follows_changes() -> None:
     broker = MemoryBroker()
-    transport, inbox = await connected(broker), Inbox(5.0)
+    transport, inbox = await connected(broker), MessageCollector(5.0)
     subscription = transport.subscribe("in.*", inbox)
     for number in range(20_000):
         transport.send(f"in.{number}", b"")
@@ -210,7 +210,11 @@ async def test_queue_members_are_chosen_by_subscription_and_by_the_generator() -
 
 
 async def test_a_live_message_to_a_streams_subject_is_stored_and_answered() -> None:
-    transport, inbox, worker = await connected(MemoryBroker()), Inbox(5.0), Worker(5.0, lambda job: job.ack())
+    transport, inbox, worker = (
+        await connected(MemoryBroker()),
+        MessageCollector(5.0),
+        JobCollector(5.0, lambda job: job.ack()),
+    )
     await transport.ensure_stream(StreamSpec(name="log", subjects=("log.>",)))
     await transport.consume(ConsumerSpec(stream="log", name="c", filters=("log.>",)), worker)
     transport.subscribe("acks", inbox)
@@ -255,9 +259,9 @@ PATTERNS = st.builds(
 def test_the_trie_agrees_with_matching_one_by_one(
     wanted: list[tuple[str, str]], subject: str, data: st.DataObject
 ) -> None:
-    routes, link = Routes(), Link("a")
+    routes, link = SubscriptionTrie(), MemoryConnection("a")
     interests = [
-        Interest(link, number, pattern, queue, lambda *_: None, lambda _: None)
+        MemorySubscription(link, number, pattern, queue, lambda *_: None, lambda _: None)
         for number, (pattern, queue) in enumerate(wanted)
     ]
     for interest in interests:

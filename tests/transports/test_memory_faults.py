@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from agentbus.errors import Closed, ConfigurationError, NotConnected, StorageFailed
-from agentbus.testing._conformance_fixtures import Inbox, Worker
+from agentbus.testing._conformance_fixtures import JobCollector, MessageCollector
 from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from tests.virtual_loop import run_virtually
@@ -26,7 +26,7 @@ class World:
         self.events: list[tuple[float, str, str, str, str, bytes, str]] = []
         self.broker = MemoryBroker(rng=Random(seed), on_event=self._note, **options)
         self.links: dict[str, MemoryTransport] = {}
-        self.inboxes: dict[str, Inbox] = {}
+        self.inboxes: dict[str, MessageCollector] = {}
 
     def _note(self, kind: str, source: str, target: str, subject: str, body: bytes, reason: str) -> None:
         self.events.append((asyncio.get_running_loop().time(), kind, source, target, subject, body, reason))
@@ -38,7 +38,7 @@ class World:
     async def connect(self, name: str) -> None:
         self.links[name] = transport = MemoryTransport(self.broker, name=name)
         await transport.connect()
-        self.inboxes[name] = inbox = Inbox(60.0)
+        self.inboxes[name] = inbox = MessageCollector(60.0)
         for subject in (name, "all"):
             transport.subscribe(subject, inbox)
         await transport.flush()
@@ -46,8 +46,8 @@ class World:
     def drops(self) -> list[tuple[str, str, str]]:
         return [(source, target, why) for _, kind, source, target, _, _, why in self.events if kind == "drop"]
 
-    async def worker(self, name: str, settle: Callable[[Job], None] | None = None) -> Worker:
-        worker = Worker(60.0, settle)
+    async def worker(self, name: str, settle: Callable[[Job], None] | None = None) -> JobCollector:
+        worker = JobCollector(60.0, settle)
         await self.links[name].consume(JOBS, worker)
         return worker
 
@@ -195,7 +195,7 @@ def test_cut_off_from_the_broker_nothing_passes_and_store_ends_in_time() -> None
         assert loop.time() - begun == 5.0
         assert world.inboxes["a"].items == []
         assert world.inboxes["b"].bodies == [b"for b and c"]
-        added = Inbox(5.0)
+        added = MessageCollector(5.0)
         a.subscribe("added", added)
         late = MemoryTransport(world.broker, name="a")
         with pytest.raises(NotConnected):
@@ -417,7 +417,7 @@ async def turmoil(world: World) -> None:
     broker, links = world.broker, world.links
     await links["a"].ensure_stream(LOG)
     worker = await world.worker("b", lambda job: job.ack() if job.sequence % 3 else job.retry(0.5))
-    crew = Inbox(60.0)
+    crew = MessageCollector(60.0)
     for name in "abc":
         links[name].subscribe("crew", crew, "crew")
     broker.link(delay_s=(0.0, 0.2), loss=0.1, duplicate=0.1, reorder=0.1)

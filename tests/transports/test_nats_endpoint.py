@@ -5,31 +5,31 @@ from __future__ import annotations
 import pytest
 
 from agentbus.errors import ConfigurationError, UnknownScheme
-from agentbus.transports.nats._endpoint import Server, servers
+from agentbus.transports.nats._endpoint import EndpointServer, servers
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
 
 
-def one(url: str, **more: str) -> Server:
+def one(url: str, **more: str) -> EndpointServer:
     (server,) = servers(Endpoint(url=url, **more))  # type: ignore[arg-type]
     return server
 
 
 def test_forms_of_a_url() -> None:
-    assert one("nats://h:1") == Server(host="h", port=1, secure=False)
-    assert one("h") == Server(host="h", port=4222, secure=False)
-    assert one("nats://h:") == Server(host="h", port=4222, secure=False)
-    assert one("h:5") == Server(host="h", port=5, secure=False)
-    assert one("tls://h") == Server(host="h", port=4222, secure=True)
+    assert one("nats://h:1") == EndpointServer(host="h", port=1, secure=False)
+    assert one("h") == EndpointServer(host="h", port=4222, secure=False)
+    assert one("nats://h:") == EndpointServer(host="h", port=4222, secure=False)
+    assert one("h:5") == EndpointServer(host="h", port=5, secure=False)
+    assert one("tls://h") == EndpointServer(host="h", port=4222, secure=True)
     assert one("nats://[::1]:7").where == "[::1]:7"
-    assert one("nats://u:p%40%2C%25@h") == Server(host="h", port=4222, secure=False, user="u", password="p@,%")
-    assert one("nats://t0ken@h") == Server(host="h", port=4222, secure=False, token="t0ken")
+    assert one("nats://u:p%40%2C%25@h") == EndpointServer(host="h", port=4222, secure=False, user="u", password="p@,%")
+    assert one("nats://t0ken@h") == EndpointServer(host="h", port=4222, secure=False, token="t0ken")
 
 
 def test_what_is_given_beside_the_url_wins() -> None:
-    assert one("nats://u:p@h", user="a", password="b") == Server(
+    assert one("nats://u:p@h", user="a", password="b") == EndpointServer(
         host="h", port=4222, secure=False, user="a", password="b"
     )
-    assert one("nats://u:p@h", token="t") == Server(host="h", port=4222, secure=False, token="t")
+    assert one("nats://u:p@h", token="t") == EndpointServer(host="h", port=4222, secure=False, token="t")
 
 
 def test_several_servers() -> None:

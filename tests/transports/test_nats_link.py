@@ -11,8 +11,8 @@ import structlog
 from agentbus.errors import NotConnected, PayloadTooLarge, SubjectError
 from agentbus.transports._interface import Headers, LinkState
 from agentbus.transports.nats import _connection as nats_link
-from agentbus.transports.nats._api_requests import Outcome
-from agentbus.transports.nats._connection import HIGH_WATER, SLICE_S, WRITE_LIMIT, Link
+from agentbus.transports.nats._api_requests import ApiOutcome
+from agentbus.transports.nats._connection import HIGH_WATER, SLICE_S, WRITE_LIMIT, NatsConnection
 from agentbus.transports.nats._subscriptions import NatsSubscription
 from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
@@ -101,7 +101,7 @@ async def test_row_shared_inbox(nats_servers: Callable[..., NatsServer], connect
     assert one.inbox.startswith("_INBOX.one.")
     assert one.inbox != NatsTransport(server.url, name="one").inbox
     answer = await one._stream.inbox.ask("nowhere", b"", None, asyncio.get_running_loop().time() + 60.0)
-    assert answer.outcome is Outcome.NO_RESPONDERS, "the answer to its own inbox came"
+    assert answer.outcome is ApiOutcome.NO_RESPONDERS, "the answer to its own inbox came"
     two.subscribe(f"{one.inbox}.>", Heard())
     await two.flush()
     assert two.statistics().errors == {"permission": 1}
@@ -197,7 +197,7 @@ class Paced:
         self.transport: NatsTransport
         monkeypatch.setattr(nats_link, "monotonic", lambda: self.now)
 
-    async def hear(self, transport: NatsTransport, count: int) -> Link:
+    async def hear(self, transport: NatsTransport, count: int) -> NatsConnection:
         """Subscribes, and lets `count` messages come at once."""
         link = transport._links.link
         assert link is not None

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from agentbus.errors import NotConnected
-from agentbus.transports.nats._connection import Link
+from agentbus.transports.nats._connection import NatsConnection
 from agentbus.transports.nats._transport import NatsTransport
 from tests.nats_server import NatsServer
 
@@ -120,7 +120,7 @@ async def test_a_link_that_takes_what_is_sent_is_alive_though_nothing_comes() ->
 
     lost: list[str] = []
     owner = type("Owner", (), {"link_lost": lambda self, link, reason: lost.append(reason)})()
-    link, line = Link("there", {}, {}, owner), Line()
+    link, line = NatsConnection("there", {}, {}, owner), Line()
     link.take_over(line, b"")  # type: ignore[arg-type]
     link.post(bytes(1 << 20))
     await asyncio.sleep(0)

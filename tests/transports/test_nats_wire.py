@@ -15,8 +15,8 @@ from agentbus.errors import ConfigurationError, SubjectError
 from agentbus.transports._interface import NO_RESPONDERS, Headers
 from agentbus.transports.nats._protocol import (
     MAX_LINE,
-    Interest,
-    Reader,
+    ParserSubscription,
+    ProtocolParser,
     WireError,
     checked_subject,
     encode_headers,
@@ -45,19 +45,19 @@ class Log:
     def error_received(self, text: str) -> None:
         self.events.append(("error", text))
 
-    def receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         self.events.append(("failed", str(error)))
 
-    def receiver(self, number: int) -> Interest:
+    def receiver(self, number: int) -> ParserSubscription:
         def receive(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
             self.events.append((number, subject, body, reply, headers))
 
-        return Interest(receive)
+        return ParserSubscription(receive)
 
 
 def read(chunks: list[bytes], numbers: range = range(1, 4)) -> list[Event]:
     log = Log()
-    reader = Reader({number: log.receiver(number) for number in numbers}, log)
+    reader = ProtocolParser({number: log.receiver(number) for number in numbers}, log)
     for chunk in chunks:
         reader.feed(chunk)
     return log.events
@@ -119,7 +119,9 @@ def test_pauses_change_nothing(sent: list[tuple[bytes, Event | None]], data: st.
     """The clock stands still or goes on while a message is read; a message later it may be enough."""
     stream = b"".join(part for part, _ in sent)
     log = Log()
-    reader = Reader({number: log.receiver(number) for number in range(1, 4)}, log, lambda: data.draw(st.integers(0, 1)))
+    reader = ProtocolParser(
+        {number: log.receiver(number) for number in range(1, 4)}, log, lambda: data.draw(st.integers(0, 1))
+    )
     cut = data.draw(st.integers(0, len(stream)))
     for chunk in (stream[:cut], stream[cut:]):
         left = reader.feed(chunk, 1)
@@ -131,7 +133,7 @@ def test_pauses_change_nothing(sent: list[tuple[bytes, Event | None]], data: st.
 def test_a_reader_stops_after_the_message_that_took_too_long() -> None:
     log = Log()
     times = iter([0.5, 1.0, 1.5, 9.0])
-    reader = Reader({1: log.receiver(1)}, log, lambda: next(times))
+    reader = ProtocolParser({1: log.receiver(1)}, log, lambda: next(times))
     assert reader.feed(b"MSG a 1 1\r\nx\r\n" * 4, 1.0)
     assert len(log.events) == 2
     assert reader.feed(b"", 1.0), "one message at least"
@@ -231,7 +233,7 @@ def test_a_receiver_that_raises_stops_nothing() -> None:
     def raises(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         raise RuntimeError(body.decode())
 
-    reader = Reader({1: Interest(raises), 2: log.receiver(2)}, log)
+    reader = ProtocolParser({1: ParserSubscription(raises), 2: log.receiver(2)}, log)
     reader.feed(b"MSG a 1 1\r\nx\r\nMSG a 2 1\r\ny\r\nMSG a 1 1\r\nz\r\nPING\r\n")
     assert log.events == [("failed", "x"), (2, "a", b"y", "", None), ("failed", "z"), ("ping",)]
     assert (reader.messages, reader.octets) == (3, 3)

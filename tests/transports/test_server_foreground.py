@@ -17,7 +17,7 @@ import pytest
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.testing._cluster import free_ports
 from agentbus.transports.embedded._config import ServerOptions, server_folder
-from agentbus.transports.embedded._foreground_server import Credentials, serve
+from agentbus.transports.embedded._foreground_server import ServerCredentials, serve
 from agentbus.transports.embedded._server import acquire
 from tests.transports.server_world import alive, end_all, kill, talk, until, works
 
@@ -52,7 +52,7 @@ async def test_credentials_are_made_once_and_kept_private(folder: Path) -> None:
 
 
 async def test_beyond_the_loopback_a_password_is_wanted_too(folder: Path) -> None:
-    login = Credentials(user="me", password='a "quoted" pässword')
+    login = ServerCredentials(user="me", password='a "quoted" pässword')
     async with serve(folder, host="0.0.0.0", port=0, credentials=login) as server:
         assert server.address.host == "127.0.0.1"
         assert await works(server.address)
@@ -65,7 +65,7 @@ async def test_beyond_the_loopback_a_password_is_wanted_too(folder: Path) -> Non
 )
 def test_credentials_that_protect_nothing_are_refused(user: str, password: str) -> None:
     with pytest.raises(ConfigurationError):
-        Credentials(user=user, password=password)
+        ServerCredentials(user=user, password=password)
 
 
 async def test_a_port_in_use_is_named(folder: Path) -> None:

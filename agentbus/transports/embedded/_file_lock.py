@@ -15,11 +15,11 @@ from agentbus._file_operations import is_file_at, open_locked, unlock
 from agentbus.errors import ServerFailed
 from agentbus.observability._terminal import shell_word
 
-_HELD: WeakSet[FileLock] = WeakSet()
+_HELD: WeakSet[ServerLock] = WeakSet()
 """The locks whose descriptors a forked child must close."""
 
 
-class FileLock:
+class ServerLock:
     """A file lock that this process holds. The kernel releases it when the process dies, even after ``kill -9``."""
 
     def __init__(self, path: Path, fd: int) -> None:
@@ -54,7 +54,7 @@ class FileLock:
             self._fd = None
 
 
-def try_lock(path: Path, *, shared: bool) -> FileLock | None:
+def try_lock(path: Path, *, shared: bool) -> ServerLock | None:
     """Lock a file, creating it if necessary. Return None at once if another process holds a conflicting lock.
 
     Raises:
@@ -65,7 +65,7 @@ def try_lock(path: Path, *, shared: bool) -> FileLock | None:
     except OSError as error:
         action, remedy = ("open", "a folder of yours") if error.filename else ("lock", "a local disk")
         raise ServerFailed(f"can't {action} {path} ({error.strerror}): set AGENTBUS_HOME to {remedy}") from error
-    return None if fd is None else FileLock(path, fd)
+    return None if fd is None else ServerLock(path, fd)
 
 
 def make_private(folder: Path) -> Path:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder
-from agentbus.transports.embedded._file_lock import FileLock, make_private, try_lock
+from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import (
     ServerAddress,
     answers,
@@ -43,7 +43,7 @@ _SHORTEST_PASSWORD = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Credentials:
+class ServerCredentials:
     """The login of a foreground server. The password must have at least 8 characters.
 
     Raises:
@@ -62,7 +62,7 @@ class Credentials:
             )
 
     def __repr__(self) -> str:
-        return f"Credentials(user={self.user!r})"
+        return f"ServerCredentials(user={self.user!r})"
 
 
 class ForegroundServer:
@@ -95,7 +95,7 @@ async def serve(
     host: str = "127.0.0.1",
     port: int = 4222,
     options: ServerOptions | None = None,
-    credentials: Credentials | None = None,
+    credentials: ServerCredentials | None = None,
     timeout_s: float = 10.0,
 ) -> AsyncGenerator[ForegroundServer]:
     """Run a server for the duration of the ``async with`` block.
@@ -135,14 +135,14 @@ async def serve(
         await _stop(child, ended)
 
 
-def stored_credentials(folder: Path) -> Credentials:
+def stored_credentials(folder: Path) -> ServerCredentials:
     """Read the credentials in the folder, or generate and store them. Raises `ServerFailed` if they are invalid."""
     path = folder / CREDENTIALS
     try:
         stored = json.loads(path.read_text("utf-8"))
-        return Credentials(user=str(stored["user"]), password=str(stored["password"]))
+        return ServerCredentials(user=str(stored["user"]), password=str(stored["password"]))
     except FileNotFoundError:
-        made = Credentials(user="agentbus", password=secrets.token_hex(24))
+        made = ServerCredentials(user="agentbus", password=secrets.token_hex(24))
         write_private(str(path), json.dumps({"user": made.user, "password": made.password}))
         return made
     except (ValueError, KeyError, TypeError, ConfigurationError) as error:
@@ -152,7 +152,7 @@ def stored_credentials(folder: Path) -> Credentials:
 
 
 def _start(
-    folder: Path, lock: FileLock, config: str, host: str, port: int, login: Credentials
+    folder: Path, lock: ServerLock, config: str, host: str, port: int, login: ServerCredentials
 ) -> subprocess.Popen[bytes]:
     try:
         binary = str(find_server())

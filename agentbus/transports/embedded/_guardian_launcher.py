@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import ServerFailed
 from agentbus.transports.embedded import _server_guardian as guardian
-from agentbus.transports.embedded._file_lock import FileLock
+from agentbus.transports.embedded._file_lock import ServerLock
 from agentbus.transports.embedded._server_binary import find_server
 from agentbus.transports.embedded._server_guardian import (
     ADDRESS,
@@ -94,7 +94,7 @@ async def answers(address: ServerAddress) -> bool:
             await writer.wait_closed()
 
 
-def start_guardian(folder: Path, lock: FileLock, config: str) -> None:
+def start_guardian(folder: Path, lock: ServerLock, config: str) -> None:
     """Start a detached guardian for a shared server, and pass it the folder's `lock`. This blocks for about 60 ms.
 
     The guardian then writes ``address.json`` if it succeeds, and changes `failure_stamp` if it fails.
@@ -127,7 +127,7 @@ def start_guardian(folder: Path, lock: FileLock, config: str) -> None:
         lock.forget()
 
 
-def spawn(folder: Path, lock: FileLock, plan: Plan, *, stdout: int) -> subprocess.Popen[bytes]:
+def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int) -> subprocess.Popen[bytes]:
     """Start a guardian process, and send it its plan. The lock is the only descriptor that it inherits.
 
     Raises:

@@ -21,7 +21,7 @@ from typing import Self
 
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._config import DEFAULT_NAME, ServerOptions, embedded_folder, render, server_folder
-from agentbus.transports.embedded._file_lock import FileLock, make_private, try_lock
+from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import (
     ServerAddress,
     answers,
@@ -100,7 +100,7 @@ class EmbeddedServer:
     The handle belongs to one process. It is released in a child of `os.fork`, which must acquire its own handle.
     """
 
-    def __init__(self, folder: Path, users: FileLock, options: ServerOptions | None) -> None:
+    def __init__(self, folder: Path, users: ServerLock, options: ServerOptions | None) -> None:
         self._folder = folder
         self._users = users
         self._options = options
@@ -184,7 +184,7 @@ class EmbeddedServer:
         self._config = config
 
 
-async def _share(folder: Path) -> FileLock:
+async def _share(folder: Path) -> ServerLock:
     """Wait for the shared lock. The guardian blocks it only briefly, or while it stops an unused server."""
     while True:
         lock = try_lock(folder / USERS_LOCK, shared=True)

@@ -15,19 +15,19 @@ from weakref import WeakKeyDictionary
 
 from ...errors import ConfigurationError
 from .._interface import Receiver
-from ._connection import BROKER, Link, Observer
+from ._connection import BROKER, MemoryConnection, Observer
 from ._faulty_network import LinkFaults
-from ._router import Exchange
-from ._subscription_trie import Interest
+from ._router import MessageRouter
+from ._subscription_trie import MemorySubscription
 
 _named: WeakKeyDictionary[asyncio.AbstractEventLoop, dict[str, MemoryBroker]] = WeakKeyDictionary()
 
 
-class Connection(Protocol):
+class BrokerClient(Protocol):
     """The callbacks through which the broker notifies a transport."""
 
     @property
-    def link(self) -> Link: ...
+    def link(self) -> MemoryConnection: ...
 
     def link_lost(self, reason: str) -> None:
         """Called when the broker has stopped."""
@@ -72,10 +72,10 @@ class MemoryBroker:
         self.max_payload = max_payload
         self.max_waiting = max_waiting
         self._rng = rng or Random()
-        self.exchange = Exchange(self._rng, max_waiting, on_event)
+        self.exchange = MessageRouter(self._rng, max_waiting, on_event)
         self._reconnect_s = reconnect_s
         self._network = self.exchange.network
-        self._connections: dict[Link, Connection] = {}
+        self._connections: dict[MemoryConnection, BrokerClient] = {}
         self._subscriptions = 0
         self._names = 0
         self._waiters: dict[asyncio.Future[None], None] = {}
@@ -103,13 +103,18 @@ class MemoryBroker:
         return f"connection-{self._names}"
 
     def new_interest(
-        self, link: Link, pattern: str, queue: str, receiver: Receiver, forget: Callable[[Interest], None]
-    ) -> Interest:
+        self,
+        link: MemoryConnection,
+        pattern: str,
+        queue: str,
+        receiver: Receiver,
+        forget: Callable[[MemorySubscription], None],
+    ) -> MemorySubscription:
         """Create a subscription. The transport adds it to the routes while it is connected."""
         self._subscriptions += 1
-        return Interest(link, self._subscriptions, pattern, queue, receiver, forget)
+        return MemorySubscription(link, self._subscriptions, pattern, queue, receiver, forget)
 
-    def admit(self, connection: Connection) -> None:
+    def admit(self, connection: BrokerClient) -> None:
         """Register a connection, and mark it as connected."""
         link = connection.link
         self._connections[link] = connection
@@ -117,7 +122,7 @@ class MemoryBroker:
         self._network.tell("connect", link.name)
         self.exchange.jobs_changed()
 
-    def dismiss(self, link: Link, reason: str) -> None:
+    def dismiss(self, link: MemoryConnection, reason: str) -> None:
         """Remove a connection. Its unsettled jobs are redelivered after their ``ack_wait_s``."""
         if self._connections.pop(link, None) is not None:
             self._network.cut(link, reason)
@@ -223,7 +228,7 @@ class MemoryBroker:
                     delay_s = low_s if low_s == high_s else self._rng.uniform(low_s, high_s)
                     loop.call_later(delay_s, connection.link_back)
 
-    def _links(self, name: str) -> list[Link]:
+    def _links(self, name: str) -> list[MemoryConnection]:
         links = [link for link in self._connections if link.name == name]
         if not links:
             known = ", ".join(link.name for link in self._connections) or "none"

@@ -44,7 +44,7 @@ class Observer(Protocol):
         ...
 
 
-class Link:
+class MemoryConnection:
     """The broker's state for one connection.
 
     Attributes:

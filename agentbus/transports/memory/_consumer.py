@@ -18,11 +18,11 @@ from itertools import count
 
 from ..._subjects import matches
 from .._interface import ConsumerSpec, Headers, Job, Position
-from ._connection import Link
-from ._stream import Entry, MemoryStream
+from ._connection import MemoryConnection
+from ._stream import MemoryStream, StreamEntry
 
 
-class Settlement(Enum):
+class SettlementKind(Enum):
     """The ways in which a worker can respond to a delivery."""
 
     ACK = "ack"
@@ -31,12 +31,14 @@ class Settlement(Enum):
     PROGRESS = "progress"
 
 
-class Pull:
+class PullSubscription:
     """One worker's subscription to a consumer, with up to `limit` unsettled jobs. Implements `Consumption`."""
 
     __slots__ = ("active", "consumer", "in_flight", "limit", "link", "receiver")
 
-    def __init__(self, link: Link, limit: int, receiver: Callable[[Job], None], consumer: MemoryConsumer) -> None:
+    def __init__(
+        self, link: MemoryConnection, limit: int, receiver: Callable[[Job], None], consumer: MemoryConsumer
+    ) -> None:
         self.active = True
         self.consumer = consumer
         self.in_flight = 0
@@ -52,11 +54,11 @@ class Pull:
 
 
 @dataclass(slots=True, eq=False)
-class Delivery:
+class UnsettledDelivery:
     """An unsettled delivery. `deadline` is the loop time at which the message is redelivered."""
 
-    pull: Pull
-    entry: Entry
+    pull: PullSubscription
+    entry: StreamEntry
     attempt: int
     deadline: float
 
@@ -67,20 +69,20 @@ class MemoryConsumer:
     def __init__(self, spec: ConsumerSpec, stream: MemoryStream) -> None:
         self.spec = spec
         self.stream = stream
-        self.pulls: deque[Pull] = deque()
+        self.pulls: deque[PullSubscription] = deque()
         self._next_sequence = 1
         self._delivered = 0
-        self._unsettled: dict[int, Delivery] = {}
+        self._unsettled: dict[int, UnsettledDelivery] = {}
         self._again: dict[int, int] = {}
         self._ready: deque[int] = deque()
-        self._timers: list[tuple[float, int, int, Delivery | None]] = []
+        self._timers: list[tuple[float, int, int, UnsettledDelivery | None]] = []
         self._numbers = count()
 
     def position(self) -> Position:
         """See `Inspecting.consumer_position`."""
         return Position(self._delivered, sum(1 for _ in self.stream.since(self.spec.filters, self._delivered)))
 
-    def dispatch(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Delivery]:
+    def dispatch(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[UnsettledDelivery]:
         """Yield the deliveries that are due, while a reachable subscription has capacity."""
         self.stream.prune(now)
         while (pull := self._turn(reachable)) is not None:
@@ -88,7 +90,7 @@ class MemoryConsumer:
             if found is None:
                 return
             entry, attempt = found
-            delivery = Delivery(pull, entry, attempt, now + self.spec.ack_wait_s)
+            delivery = UnsettledDelivery(pull, entry, attempt, now + self.spec.ack_wait_s)
             pull.in_flight += 1
             self._unsettled[entry.sequence] = delivery
             self._set_timer(delivery.deadline, entry.sequence, delivery)
@@ -96,17 +98,17 @@ class MemoryConsumer:
             self.pulls.append(pull)
             yield delivery
 
-    def settle(self, delivery: Delivery, settlement: Settlement, delay_s: float, now: float) -> None:
+    def settle(self, delivery: UnsettledDelivery, settlement: SettlementKind, delay_s: float, now: float) -> None:
         """Settle a delivery. An expired delivery can only be acknowledged or discarded."""
         sequence = delivery.entry.sequence
         current = self._unsettled.get(sequence)
-        if settlement in (Settlement.ACK, Settlement.DISCARD):
+        if settlement in (SettlementKind.ACK, SettlementKind.DISCARD):
             self._again.pop(sequence, None)
             if current is not None:
                 self._release(current)
         elif current is not delivery:
             return
-        elif settlement is Settlement.PROGRESS:
+        elif settlement is SettlementKind.PROGRESS:
             delivery.deadline = now + self.spec.ack_wait_s
         else:
             self._deliver_again(delivery, now + delay_s, now)
@@ -140,13 +142,13 @@ class MemoryConsumer:
             heappop(timers)
         return None
 
-    def _turn(self, reachable: Callable[[Link], bool]) -> Pull | None:
+    def _turn(self, reachable: Callable[[MemoryConnection], bool]) -> PullSubscription | None:
         for pull in self.pulls:
             if pull.in_flight < pull.limit and reachable(pull.link):
                 return pull
         return None
 
-    def _next(self, now: float) -> tuple[Entry, int] | None:
+    def _next(self, now: float) -> tuple[StreamEntry, int] | None:
         while self._ready:
             sequence = self._ready.popleft()
             attempt = self._again.pop(sequence, None)
@@ -162,7 +164,7 @@ class MemoryConsumer:
                 return entry, 1
         return None
 
-    def _deliver_again(self, delivery: Delivery, due: float, now: float) -> None:
+    def _deliver_again(self, delivery: UnsettledDelivery, due: float, now: float) -> None:
         sequence = delivery.entry.sequence
         self._release(delivery)
         self._again[sequence] = delivery.attempt + 1
@@ -171,15 +173,15 @@ class MemoryConsumer:
         else:
             self._set_timer(due, sequence, None)
 
-    def _release(self, delivery: Delivery) -> None:
+    def _release(self, delivery: UnsettledDelivery) -> None:
         del self._unsettled[delivery.entry.sequence]
         delivery.pull.in_flight -= 1
 
-    def _set_timer(self, due: float, sequence: int, delivery: Delivery | None) -> None:
+    def _set_timer(self, due: float, sequence: int, delivery: UnsettledDelivery | None) -> None:
         heappush(self._timers, (due, next(self._numbers), sequence, delivery))
 
 
-Settle = Callable[[Delivery, Settlement, float], None]
+Settle = Callable[[UnsettledDelivery, SettlementKind, float], None]
 
 
 class MemoryJob:
@@ -187,7 +189,7 @@ class MemoryJob:
 
     __slots__ = ("_delivery", "_settle", "_settled", "attempt")
 
-    def __init__(self, delivery: Delivery, settle: Settle) -> None:
+    def __init__(self, delivery: UnsettledDelivery, settle: Settle) -> None:
         self.attempt = delivery.attempt
         self._delivery = delivery
         self._settle = settle
@@ -215,19 +217,19 @@ class MemoryJob:
         return self._delivery.entry.stored_at
 
     def ack(self) -> None:
-        self._finish(Settlement.ACK)
+        self._finish(SettlementKind.ACK)
 
     def retry(self, delay_s: float = 0.0) -> None:
-        self._finish(Settlement.RETRY, delay_s)
+        self._finish(SettlementKind.RETRY, delay_s)
 
     def discard(self) -> None:
-        self._finish(Settlement.DISCARD)
+        self._finish(SettlementKind.DISCARD)
 
     def progress(self) -> None:
         if not self._settled:
-            self._settle(self._delivery, Settlement.PROGRESS, 0.0)
+            self._settle(self._delivery, SettlementKind.PROGRESS, 0.0)
 
-    def _finish(self, settlement: Settlement, delay_s: float = 0.0) -> None:
+    def _finish(self, settlement: SettlementKind, delay_s: float = 0.0) -> None:
         if not self._settled:
             self._settled = True
             self._settle(self._delivery, settlement, delay_s)

@@ -22,7 +22,7 @@ from itertools import count
 from random import Random
 
 from ...errors import ConfigurationError
-from ._connection import BROKER, Link, Observer
+from ._connection import BROKER, MemoryConnection, Observer
 
 REORDER_S = 0.01
 """The maximum extra delay of a reordered message on a link without delay, in seconds."""
@@ -59,7 +59,7 @@ class LinkFaults:
 NO_FAULTS = LinkFaults()
 
 
-class Weather:
+class FaultRules:
     """The current link faults and partition. `calm` is true if there are none. `on_change` is called on each change."""
 
     def __init__(self, rng: Random, on_change: Callable[[], None]) -> None:
@@ -149,19 +149,19 @@ class Weather:
 
 
 @dataclass(frozen=True, slots=True)
-class Parcel:
+class InFlightMessage:
     """A message in flight to a connection. `kind` is the event that the observer gets when `receive` is called."""
 
     kind: str
     source: str
-    target: Link
+    target: MemoryConnection
     subject: str
     body: bytes
     size: int
     receive: Callable[[], None]
 
 
-class Network:
+class FaultyNetwork:
     """Holds the messages in flight from the broker to its connections, and applies faults to them.
 
     Attributes:
@@ -169,13 +169,13 @@ class Network:
     """
 
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
-        self.weather = Weather(rng, self._changed)
+        self.weather = FaultRules(rng, self._changed)
         self.observer = observer
         self.frozen = 0
         self.dropped: dict[str, int] = {}
         self._max_waiting = max_waiting
-        self._under_way: list[tuple[float, int, Parcel]] = []
-        self._latest: dict[tuple[str, Link], float] = {}
+        self._under_way: list[tuple[float, int, InFlightMessage]] = []
+        self._latest: dict[tuple[str, MemoryConnection], float] = {}
         self._numbers = count()
         self.calm = observer is None
 
@@ -188,7 +188,7 @@ class Network:
         return self._under_way[0][0] if self._under_way else None
 
     def enter(
-        self, link: Link, subject: str, body: bytes, size: int, loss: bool, at_broker: Callable[[], None]
+        self, link: MemoryConnection, subject: str, body: bytes, size: int, loss: bool, at_broker: Callable[[], None]
     ) -> None:
         """Send a message from a connection to the broker. It is handled now, handled after a thaw, or dropped.
 
@@ -213,7 +213,7 @@ class Network:
         else:
             at_broker()
 
-    def carry(self, parcel: Parcel, now: float, *, live: bool, loss: bool = True) -> None:
+    def carry(self, parcel: InFlightMessage, now: float, *, live: bool, loss: bool = True) -> None:
         """Send a message from the broker to a connection. Only `live` messages can be duplicated or reordered."""
         weather, target = self.weather, parcel.target
         if weather.apart(parcel.source, target.name):
@@ -246,14 +246,14 @@ class Network:
             self._latest.clear()
             self._changed()
 
-    def freeze(self, link: Link) -> None:
+    def freeze(self, link: MemoryConnection) -> None:
         """Pause all traffic of a connection until `thaw`."""
         if not link.frozen:
             link.frozen = True
             self.frozen += 1
             self._changed()
 
-    def thaw(self, link: Link) -> None:
+    def thaw(self, link: MemoryConnection) -> None:
         """Release a connection's held messages in order, incoming messages first."""
         if not link.frozen:
             return
@@ -267,7 +267,7 @@ class Network:
             link.waiting_out -= size
             go_on()
 
-    def cut(self, link: Link, reason: str) -> None:
+    def cut(self, link: MemoryConnection, reason: str) -> None:
         """Disconnect a connection, and drop its messages that are held or in flight."""
         self.frozen -= link.frozen
         lost = [item[2] for item in self._under_way if item[2].target is link]
@@ -280,7 +280,7 @@ class Network:
         link.cut()
         self._changed()
 
-    def drop(self, reason: str, link: Link, source: str, target: str, subject: str, body: bytes) -> None:
+    def drop(self, reason: str, link: MemoryConnection, source: str, target: str, subject: str, body: bytes) -> None:
         """Count a dropped message, and report it to the observer."""
         link.count_drop(reason)
         self.dropped[reason] = self.dropped.get(reason, 0) + 1
@@ -293,7 +293,7 @@ class Network:
         if self.observer is not None:
             self.observer(kind, source, target, subject, body, why)
 
-    def _push(self, parcel: Parcel, faults: LinkFaults, now: float, *, late: bool) -> None:
+    def _push(self, parcel: InFlightMessage, faults: LinkFaults, now: float, *, late: bool) -> None:
         due = now + self.weather.delay(faults)
         pair = (parcel.source, parcel.target)
         if parcel.source == BROKER:
@@ -308,7 +308,7 @@ class Network:
         heappush(self._under_way, (due, next(self._numbers), parcel))
         self.calm = False
 
-    def _arrive(self, parcel: Parcel) -> None:
+    def _arrive(self, parcel: InFlightMessage) -> None:
         parcel.target.waiting_in -= parcel.size
         if self.weather.apart(parcel.source, parcel.target.name):
             self.drop("partition", parcel.target, parcel.source, parcel.target.name, parcel.subject, parcel.body)
@@ -316,5 +316,5 @@ class Network:
         self.tell(parcel.kind, parcel.source, parcel.target.name, parcel.subject, parcel.body)
         parcel.receive()
 
-    def _drop_parcel(self, reason: str, parcel: Parcel) -> None:
+    def _drop_parcel(self, reason: str, parcel: InFlightMessage) -> None:
         self.drop(reason, parcel.target, parcel.source, parcel.target.name, parcel.subject, parcel.body)

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 from .._interface import StoredMessage
 from .._stream_specs import own_headers
-from ._connection import Link
-from ._stream import Entry, MemoryStream
+from ._connection import MemoryConnection
+from ._stream import MemoryStream, StreamEntry
 
 RESEND_S = 1.0
 """Seconds after which missing messages are resent."""
@@ -24,25 +24,25 @@ WINDOW = 256
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class FollowerMessage:
     """A message in flight to a follower. `before` is the sequence number of the message that must precede it."""
 
-    following: Following
+    following: MemoryOrderedConsumer
     message: StoredMessage
     before: int
 
 
-class Following:
+class MemoryOrderedConsumer:
     """The position and send window of one follower. Implements `Consumption`."""
 
     def __init__(
         self,
-        link: Link,
+        link: MemoryConnection,
         stream: MemoryStream,
         filters: tuple[str, ...],
         receiver: Callable[[StoredMessage], None],
         after: int | None,
-        all_of_them: dict[Following, None],
+        all_of_them: dict[MemoryOrderedConsumer, None],
     ) -> None:
         self.link = link
         self.receiver = receiver
@@ -63,7 +63,7 @@ class Following:
         """See `Consumption.stop`."""
         self._all.pop(self, None)
 
-    def arrived(self, told: Told) -> bool:
+    def arrived(self, told: FollowerMessage) -> bool:
         """Accept a message and return True if it is the next one in order."""
         if self not in self._all or not self.link.up or told.before != self._arrived:
             return False
@@ -77,7 +77,7 @@ class Following:
         if self.deadline is not None and self.deadline <= now:
             self.deadline = now + RESEND_S
 
-    def dispatch(self, now: float) -> Iterator[Told]:
+    def dispatch(self, now: float) -> Iterator[FollowerMessage]:
         """Yield up to `WINDOW` messages to send or resend now."""
         if self.deadline is not None and self.deadline <= now:
             self._sent, self._under_way, self.deadline = self._arrived, 0, None
@@ -98,11 +98,11 @@ class Following:
             self.deadline = now + RESEND_S
             message = message_of(entry)
             assert message is not None
-            yield Told(self, message, before)
+            yield FollowerMessage(self, message, before)
         self._looked = end
 
 
-def message_of(entry: Entry | None) -> StoredMessage | None:
+def message_of(entry: StreamEntry | None) -> StoredMessage | None:
     """Convert a stream entry to the message that readers get."""
     return (
         None

@@ -34,25 +34,25 @@ from .._interface import (
     StreamState,
 )
 from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL
-from ._connection import BROKER, MESSAGE_BYTES, Link, Observer, header_bytes
-from ._consumer import Delivery, MemoryJob, Pull, Settlement
-from ._faulty_network import Network, Parcel
-from ._ordered_consumer import Following, Told
-from ._stream import Append
-from ._stream_registry import Storage
-from ._subscription_trie import Interest, Route, Routes
+from ._connection import BROKER, MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
+from ._consumer import MemoryJob, PullSubscription, SettlementKind, UnsettledDelivery
+from ._faulty_network import FaultyNetwork, InFlightMessage
+from ._ordered_consumer import FollowerMessage, MemoryOrderedConsumer
+from ._stream import AppendRequest
+from ._stream_registry import StreamRegistry
+from ._subscription_trie import MemorySubscription, SubjectRoute, SubscriptionTrie
 
 log = get_logger("agentbus.memory")
 
 LOG_EVERY_S = 1.0
 """The minimum seconds between two log lines about failed receivers of one connection. All failures are counted."""
-Message = tuple[Link, str, bytes, str, Headers | None]
-Control = tuple[int, Link, bool, bool, Callable[[], None]]
+Message = tuple[MemoryConnection, str, bytes, str, Headers | None]
+Control = tuple[int, MemoryConnection, bool, bool, Callable[[], None]]
 """An operation at the broker: its position among the iteration's messages, its connection, whether loss applies,
 whether it bypasses all faults, and the function to call."""
 
 
-class Exchange:
+class MessageRouter:
     """Routes live messages and jobs between the connections of one broker.
 
     Attributes:
@@ -64,13 +64,13 @@ class Exchange:
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
         self.running = True
         self._context = copy_context()  # receivers must not inherit a sender's context variables
-        self.routes = Routes()
-        self.network = Network(rng, max_waiting, observer)
+        self.routes = SubscriptionTrie()
+        self.network = FaultyNetwork(rng, max_waiting, observer)
         self._rng = rng
-        self._storage = Storage()
+        self._storage = StreamRegistry()
         self._queue: list[Message] = []
         self._controls: list[Control] = []
-        self._senders: list[Link] = []
+        self._senders: list[MemoryConnection] = []
         self._scheduled = False
         self._jobs_due = False
         self._loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
@@ -88,25 +88,27 @@ class Exchange:
         if not self._scheduled:
             self._schedule()
 
-    def control(self, link: Link, at_broker: Callable[[], None], *, loss: bool = False, surely: bool = False) -> None:
+    def control(
+        self, link: MemoryConnection, at_broker: Callable[[], None], *, loss: bool = False, surely: bool = False
+    ) -> None:
         """Run an operation at the broker after the connection's earlier messages. `surely` bypasses all faults."""
         self._controls.append((len(self._queue), link, loss, surely, at_broker))
         if not self._scheduled:
             self._schedule()
 
-    def answer(self, link: Link, arrived: Callable[[], None], *, loss: bool = False) -> None:
+    def answer(self, link: MemoryConnection, arrived: Callable[[], None], *, loss: bool = False) -> None:
         """Run a callback at the connection, after all earlier deliveries to it."""
         if self.network.calm:
             arrived()
         else:
-            parcel = Parcel("answer", BROKER, link, "", b"", MESSAGE_BYTES, arrived)
+            parcel = InFlightMessage("answer", BROKER, link, "", b"", MESSAGE_BYTES, arrived)
             self.network.carry(parcel, _now(), live=False, loss=loss)
 
-    def reachable(self, link: Link) -> bool:
+    def reachable(self, link: MemoryConnection) -> bool:
         """Whether the connection can currently reach the broker."""
         return self.running and not self.network.weather.apart(link.name, BROKER)
 
-    def thaw(self, link: Link) -> None:
+    def thaw(self, link: MemoryConnection) -> None:
         """Release the held messages of a frozen connection in the next loop iteration."""
         asyncio.get_running_loop().call_soon(self._thaw, link)
 
@@ -125,7 +127,7 @@ class Exchange:
         self.routes.set_streams(self._storage.streams)
         self.jobs_changed()
 
-    def store(self, link: Link, batch: Sequence[tuple[str, bytes, Headers]]) -> tuple[Stored, ...]:
+    def store(self, link: MemoryConnection, batch: Sequence[tuple[str, bytes, Headers]]) -> tuple[Stored, ...]:
         """Store messages atomically, and deliver them to live subscribers.
 
         Returns an empty tuple if no stream captures them. Raises `StorageFailed`.
@@ -178,27 +180,27 @@ class Exchange:
         self,
         stream: str,
         filters: Sequence[str],
-        link: Link,
+        link: MemoryConnection,
         receiver: Callable[[StoredMessage], None],
         after: int | None,
-    ) -> Following:
+    ) -> MemoryOrderedConsumer:
         """See `Transport.follow`."""
         following = self._storage.follow(stream, filters, link, receiver, after)
         self.jobs_changed()
         return following
 
-    def attach(self, spec: ConsumerSpec, link: Link, receiver: Callable[[Job], None]) -> Pull:
+    def attach(self, spec: ConsumerSpec, link: MemoryConnection, receiver: Callable[[Job], None]) -> PullSubscription:
         """Subscribe a connection to a consumer. Raises `StorageFailed`."""
         pull = self._storage.attach(spec, link, receiver)
         self.jobs_changed()
         return pull
 
-    def detach(self, link: Link) -> None:
+    def detach(self, link: MemoryConnection) -> None:
         """Stop all consumers and followers of a connection."""
         self._storage.detach(link)
         self.jobs_changed()
 
-    def settle(self, delivery: Delivery, settlement: Settlement, delay_s: float) -> None:
+    def settle(self, delivery: UnsettledDelivery, settlement: SettlementKind, delay_s: float) -> None:
         """Send a job's settlement to the broker. It is lost if the connection is down."""
         link = delivery.pull.link
         if link.up:
@@ -210,7 +212,7 @@ class Exchange:
         if not self._scheduled:
             self._schedule()
 
-    def _thaw(self, link: Link) -> None:
+    def _thaw(self, link: MemoryConnection) -> None:
         self.network.thaw(link)
         self.jobs_changed()
 
@@ -274,7 +276,7 @@ class Exchange:
                 link, subject, body, size, False, lambda m=message: self._route(m, self.routes.find(m[1]))
             )
 
-    def _route(self, message: Message, route: Route) -> None:
+    def _route(self, message: Message, route: SubjectRoute) -> None:
         link, reply = message[0], message[3]
         if route.streams:
             self._record_live(message, route)
@@ -285,7 +287,7 @@ class Exchange:
             if own is not None:
                 self._hand(BROKER, (link, reply, b"", "", NO_RESPONDERS), own)
 
-    def _spread(self, message: Message, route: Route) -> None:
+    def _spread(self, message: Message, route: SubjectRoute) -> None:
         for interest in route.plain:
             self._hand(message[0].name, message, interest)
         for group in route.groups:
@@ -293,17 +295,17 @@ class Exchange:
             if members:
                 self._hand(message[0].name, message, members[int(self._rng.random() * len(members))])
 
-    def _hand(self, source: str, message: Message, interest: Interest) -> None:
+    def _hand(self, source: str, message: Message, interest: MemorySubscription) -> None:
         if self.network.calm:
             self._receive(message, interest)
             return
         _, subject, body, _, headers = message
         size = MESSAGE_BYTES + len(body) + (header_bytes(headers) if headers else 0)
         arrived = partial(self._receive, message, interest)
-        parcel = Parcel("deliver", source, interest.link, subject, body, size, arrived)
+        parcel = InFlightMessage("deliver", source, interest.link, subject, body, size, arrived)
         self.network.carry(parcel, _now(), live=True)
 
-    def _receive(self, message: Message, interest: Interest) -> None:
+    def _receive(self, message: Message, interest: MemorySubscription) -> None:
         if interest.active:
             _, subject, body, reply, headers = message
             try:
@@ -313,7 +315,7 @@ class Exchange:
 
     # Streams and jobs.
 
-    def _record_live(self, message: Message, route: Route) -> None:
+    def _record_live(self, message: Message, route: SubjectRoute) -> None:
         """Store and acknowledge a live message to a stream's subject, as JetStream does."""
         link, subject, body, reply, headers = message
         (stream,) = route.streams
@@ -330,7 +332,7 @@ class Exchange:
                 told["duplicate"] = True
             self._spread((link, reply, json.dumps(told).encode(), "", None), self.routes.find(reply))
 
-    def _settle(self, delivery: Delivery, settlement: Settlement, delay_s: float) -> None:
+    def _settle(self, delivery: UnsettledDelivery, settlement: SettlementKind, delay_s: float) -> None:
         name, entry = delivery.pull.link.name, delivery.entry
         self.network.tell("settle", name, BROKER, entry.subject, b"", f"{entry.sequence} {settlement.value}")
         delivery.pull.consumer.settle(delivery, settlement, delay_s, _now())
@@ -347,7 +349,9 @@ class Exchange:
                 arrived()
                 continue
             entry, link = delivery.entry, delivery.pull.link
-            parcel = Parcel("job", BROKER, link, entry.subject, entry.body, entry.size + MESSAGE_BYTES, arrived)
+            parcel = InFlightMessage(
+                "job", BROKER, link, entry.subject, entry.body, entry.size + MESSAGE_BYTES, arrived
+            )
             self.network.carry(parcel, now, live=False)
         told = None
         for told in self._storage.told(now, self._can_pull):
@@ -356,15 +360,15 @@ class Exchange:
                 continue
             message, link = told.message, told.following.link
             size, arrived = len(message.body) + MESSAGE_BYTES, partial(self._receive_late, told)
-            parcel = Parcel("follow", BROKER, link, message.subject, message.body, size, arrived)
+            parcel = InFlightMessage("follow", BROKER, link, message.subject, message.body, size, arrived)
             self.network.carry(parcel, now, live=False)
         if told is not None and self._storage.behind():
             self.jobs_changed()  # continue in the next loop iteration, so that other work can run
 
-    def _can_pull(self, link: Link) -> bool:
+    def _can_pull(self, link: MemoryConnection) -> bool:
         return link.up and self.reachable(link)
 
-    def _receive_job(self, delivery: Delivery) -> None:
+    def _receive_job(self, delivery: UnsettledDelivery) -> None:
         pull = delivery.pull
         if pull.active and pull.link.up:
             try:
@@ -372,7 +376,7 @@ class Exchange:
             except Exception as error:
                 _receiver_failed(pull.link, delivery.entry.subject, error)
 
-    def _receive_told(self, told: Told) -> None:
+    def _receive_told(self, told: FollowerMessage) -> None:
         following = told.following
         if following.arrived(told):
             try:
@@ -380,7 +384,7 @@ class Exchange:
             except Exception as error:
                 _receiver_failed(following.link, told.message.subject, error)
 
-    def _receive_late(self, told: Told) -> None:
+    def _receive_late(self, told: FollowerMessage) -> None:
         self._receive_told(told)
         if told.following.behind:  # its window was full, and has room again
             self.jobs_changed()
@@ -406,11 +410,11 @@ class Exchange:
         self.jobs_changed()
 
 
-def _append(subject: str, body: bytes, headers: Headers | None) -> Append:
+def _append(subject: str, body: bytes, headers: Headers | None) -> AppendRequest:
     """Read the storage options of a message from its headers."""
     marks = headers or {}
     expected, ttl = marks.get(EXPECTED), marks.get(TTL)
-    return Append(
+    return AppendRequest(
         subject=subject,
         body=body,
         headers=headers,
@@ -426,7 +430,7 @@ def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _receiver_failed(link: Link, subject: str, error: Exception) -> None:
+def _receiver_failed(link: MemoryConnection, subject: str, error: Exception) -> None:
     link.receiver_failures += 1
     now = _now()
     if now >= link.next_log_s:

@@ -23,7 +23,7 @@ ENTRY_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class StreamEntry:
     """One stored message. `size` is the size in bytes that the limits count, and `stored_at` is a loop time."""
 
     sequence: int
@@ -35,7 +35,7 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Append:
+class AppendRequest:
     """A request to store a message.
 
     `header_size` is in bytes, and `message_id` may be empty. `among` is the pattern to which `expected` refers, if that
@@ -63,7 +63,7 @@ class MemoryStream:
     def __init__(self, spec: StreamSpec) -> None:
         self.spec = _checked(spec)
         self.last_sequence = 0
-        self._entries: OrderedDict[int, Entry] = OrderedDict()
+        self._entries: OrderedDict[int, StreamEntry] = OrderedDict()
         self._of: dict[str, OrderedDict[int, None]] = {}
         self._bytes = 0
         self._ids: OrderedDict[str, tuple[int, float]] = OrderedDict()
@@ -84,7 +84,7 @@ class MemoryStream:
             self._trim(subject)
         self.prune(now)
 
-    def store(self, appends: Sequence[Append], now: float) -> tuple[Stored, ...]:
+    def store(self, appends: Sequence[AppendRequest], now: float) -> tuple[Stored, ...]:
         """Append all messages or none. If their ids are already known, they are reported as duplicates.
 
         Raises:
@@ -102,7 +102,7 @@ class MemoryStream:
         self._make_room(appends)
         return tuple(self._append(append, now) for append in appends)
 
-    def get(self, sequence: int) -> Entry | None:
+    def get(self, sequence: int) -> StreamEntry | None:
         """Return the message with this sequence number, or None if it was dropped."""
         return self._entries.get(sequence)
 
@@ -110,7 +110,7 @@ class MemoryStream:
         """Return the sequence number of a subject's newest message, or 0 if it has none."""
         return next(reversed(self._of.get(subject, {})), 0)
 
-    def last(self, pattern: str) -> Entry | None:
+    def last(self, pattern: str) -> StreamEntry | None:
         """Return the newest message that matches the pattern."""
         if is_pattern(pattern):  # try the newest messages first, to avoid scanning all subjects
             for entry in islice(reversed(self._entries.values()), len(self._of)):
@@ -118,11 +118,11 @@ class MemoryStream:
                     return entry
         return self.get(max((self.last_of(subject) for subject in self._matching(pattern)), default=0))
 
-    def after(self, pattern: str, sequence: int) -> Entry | None:
+    def after(self, pattern: str, sequence: int) -> StreamEntry | None:
         """Return the oldest message after `sequence` that matches the pattern."""
         return next(self.since((pattern,), sequence), None)
 
-    def since(self, patterns: Sequence[str], sequence: int) -> Iterator[Entry]:
+    def since(self, patterns: Sequence[str], sequence: int) -> Iterator[StreamEntry]:
         """Yield the messages after `sequence` that match any of the patterns, oldest first."""
         for number in self._numbers(patterns, range(max(sequence + 1, self.first_sequence), self.last_sequence + 1)):
             entry = self._entries.get(number)
@@ -172,7 +172,7 @@ class MemoryStream:
                 break
             self._drop(oldest.sequence)
 
-    def _check(self, append: Append) -> None:
+    def _check(self, append: AppendRequest) -> None:
         limits = self.spec.limits
         if append.expected is not None:
             of = append.among or append.subject
@@ -188,7 +188,7 @@ class MemoryStream:
         if 0 < limits.max_bytes < append.size:
             raise StorageFailed(f"{append.subject}: {append.size} bytes exceed max_bytes of stream {self.spec.name}")
 
-    def _make_room(self, appends: Sequence[Append]) -> None:
+    def _make_room(self, appends: Sequence[AppendRequest]) -> None:
         """Raise `StorageFull` if the messages would exceed the limits of a stream with `refuse_when_full`."""
         if not self.spec.refuse_when_full:
             return
@@ -205,10 +205,10 @@ class MemoryStream:
         limits = self.spec.limits
         return 0 <= limits.max_messages < number or 0 < limits.max_bytes < size
 
-    def _append(self, append: Append, now: float) -> Stored:
+    def _append(self, append: AppendRequest, now: float) -> Stored:
         self.last_sequence += 1
         sequence = self.last_sequence
-        self._entries[sequence] = Entry(sequence, append.subject, append.body, append.headers, append.size, now)
+        self._entries[sequence] = StreamEntry(sequence, append.subject, append.body, append.headers, append.size, now)
         self._of.setdefault(append.subject, OrderedDict())[sequence] = None
         self._bytes += append.size
         if append.message_id:

@@ -11,19 +11,19 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ..._subjects import check_name, check_subject
 from ...errors import StorageFailed
 from .._interface import ConsumerSpec, Job, Position, StoredMessage, StreamSpec, StreamState
-from ._connection import Link
-from ._consumer import Delivery, MemoryConsumer, Pull
-from ._ordered_consumer import Following, Told, message_of
+from ._connection import MemoryConnection
+from ._consumer import MemoryConsumer, PullSubscription, UnsettledDelivery
+from ._ordered_consumer import FollowerMessage, MemoryOrderedConsumer, message_of
 from ._stream import MemoryStream, overlap
 
 
-class Storage:
+class StreamRegistry:
     """All streams and consumers of one broker, in the order of their creation."""
 
     def __init__(self) -> None:
         self._streams: dict[str, MemoryStream] = {}
         self._consumers: dict[tuple[str, str], MemoryConsumer] = {}
-        self._followings: dict[Following, None] = {}
+        self._followings: dict[MemoryOrderedConsumer, None] = {}
 
     @property
     def streams(self) -> tuple[MemoryStream, ...]:
@@ -79,21 +79,21 @@ class Storage:
         self,
         stream: str,
         filters: Sequence[str],
-        link: Link,
+        link: MemoryConnection,
         receiver: Callable[[StoredMessage], None],
         after: int | None,
-    ) -> Following:
+    ) -> MemoryOrderedConsumer:
         """Start a follower of a stream. Raises `StorageFailed`."""
         for pattern in filters:
             check_subject(pattern, pattern=True)
         found = self._streams.get(stream)
         if found is None:
             raise StorageFailed(f"there is no stream {stream} to follow; call ensure_stream first")
-        following = Following(link, found, tuple(filters), receiver, after, self._followings)
+        following = MemoryOrderedConsumer(link, found, tuple(filters), receiver, after, self._followings)
         self._followings[following] = None
         return following
 
-    def told(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Told]:
+    def told(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[FollowerMessage]:
         """Yield the messages that are due for followers."""
         for following in list(self._followings):
             if reachable(following.link):
@@ -105,7 +105,7 @@ class Storage:
         """Whether `told` already has more messages for any follower."""
         return any(following.behind for following in self._followings)
 
-    def attach(self, spec: ConsumerSpec, link: Link, receiver: Callable[[Job], None]) -> Pull:
+    def attach(self, spec: ConsumerSpec, link: MemoryConnection, receiver: Callable[[Job], None]) -> PullSubscription:
         """Subscribe to a consumer, and create the consumer if necessary. Raises `StorageFailed`."""
         check_name(spec.name, "consumer")
         for pattern in spec.filters:
@@ -122,11 +122,11 @@ class Storage:
                 "use them, or another name"
             )
         consumer.spec = spec
-        pull = Pull(link, spec.max_in_flight, receiver, consumer)
+        pull = PullSubscription(link, spec.max_in_flight, receiver, consumer)
         consumer.pulls.append(pull)
         return pull
 
-    def detach(self, link: Link) -> None:
+    def detach(self, link: MemoryConnection) -> None:
         """Stop a connection's consumers and followers. Its unsettled jobs are redelivered after ``ack_wait_s``."""
         for consumer in self._consumers.values():
             for pull in [pull for pull in consumer.pulls if pull.link is link]:
@@ -134,7 +134,7 @@ class Storage:
         for following in [following for following in self._followings if following.link is link]:
             following.stop()
 
-    def due(self, now: float, reachable: Callable[[Link], bool]) -> Iterator[Delivery]:
+    def due(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[UnsettledDelivery]:
         """Yield the deliveries that are due for all consumers."""
         for consumer in self._consumers.values():
             consumer.expire(now)

@@ -17,19 +17,25 @@ from ..._subjects import ALL, matches
 from .._interface import Receiver
 
 if TYPE_CHECKING:
-    from ._connection import Link
+    from ._connection import MemoryConnection
     from ._stream import MemoryStream
 
 CACHED_ROUTES = 8192
 
 
-class Interest:
+class MemorySubscription:
     """One subscription, which the broker and the subscriber share. Once `active` is false, it stays false."""
 
     __slots__ = ("_forget", "active", "link", "number", "pattern", "queue", "receiver")
 
     def __init__(
-        self, link: Link, number: int, pattern: str, queue: str, receiver: Receiver, forget: Callable[[Interest], None]
+        self,
+        link: MemoryConnection,
+        number: int,
+        pattern: str,
+        queue: str,
+        receiver: Receiver,
+        forget: Callable[[MemorySubscription], None],
     ) -> None:
         self.active = True
         self.link = link
@@ -51,7 +57,7 @@ class Interest:
             self._forget(self)
 
 
-class Route:
+class SubjectRoute:
     """The subscribers, queue groups and streams that receive one subject.
 
     If `simple` is true, there are no streams and no groups with several members, so delivering to `everybody` is
@@ -61,7 +67,10 @@ class Route:
     __slots__ = ("everybody", "groups", "plain", "simple", "streams")
 
     def __init__(
-        self, plain: tuple[Interest, ...], groups: tuple[tuple[Interest, ...], ...], streams: tuple[MemoryStream, ...]
+        self,
+        plain: tuple[MemorySubscription, ...],
+        groups: tuple[tuple[MemorySubscription, ...], ...],
+        streams: tuple[MemoryStream, ...],
     ) -> None:
         self.plain = plain
         self.groups = groups
@@ -75,7 +84,7 @@ class Route:
         return bool(self.plain or self.groups or self.streams)
 
     @property
-    def everyone(self) -> Iterator[Interest]:
+    def everyone(self) -> Iterator[MemorySubscription]:
         """All subscribers, including every member of every queue group."""
         yield from self.plain
         for group in self.groups:
@@ -89,32 +98,32 @@ class _Node:
 
     def __init__(self) -> None:
         self.children: dict[str, _Node] = {}
-        self.here: dict[int, Interest] = {}
-        self.tail: dict[int, Interest] = {}
+        self.here: dict[int, MemorySubscription] = {}
+        self.tail: dict[int, MemorySubscription] = {}
 
     @property
     def empty(self) -> bool:
         return not (self.children or self.here or self.tail)
 
 
-class Routes:
+class SubscriptionTrie:
     """The subscriptions of all connections. The hot path may read `cache`, but only this class writes it."""
 
     __slots__ = ("_capacity", "_root", "_streams", "cache")
 
     def __init__(self, capacity: int = CACHED_ROUTES) -> None:
-        self.cache: dict[str, Route] = {}
+        self.cache: dict[str, SubjectRoute] = {}
         self._capacity = capacity
         self._root = _Node()
         self._streams: Sequence[MemoryStream] = ()
 
-    def add(self, interest: Interest) -> None:
+    def add(self, interest: MemorySubscription) -> None:
         """Add a subscription. Adding it twice does nothing."""
         self.cache.clear()
         node, where = self._walk(interest.pattern)[-1], interest.pattern
         (node.tail if where.rpartition(".")[2] == ALL else node.here)[interest.number] = interest
 
-    def remove(self, interest: Interest) -> None:
+    def remove(self, interest: MemorySubscription) -> None:
         """Remove a subscription, and any trie nodes that become empty."""
         self.cache.clear()
         path = self._walk(interest.pattern)
@@ -136,7 +145,7 @@ class Routes:
         self.cache.clear()
         self._streams = streams
 
-    def find(self, subject: str) -> Route:
+    def find(self, subject: str) -> SubjectRoute:
         """Return the route of a subject, and cache it."""
         route = self.cache.get(subject)
         if route is None:
@@ -153,20 +162,20 @@ class Routes:
             path.append(path[-1].children.setdefault(token, _Node()))
         return path
 
-    def _look_up(self, subject: str) -> Route:
+    def _look_up(self, subject: str) -> SubjectRoute:
         found = sorted(_collect(self._root, subject.split("."), 0), key=attrgetter("number"))
-        groups: dict[str, list[Interest]] = {}
+        groups: dict[str, list[MemorySubscription]] = {}
         for interest in found:
             if interest.queue:
                 groups.setdefault(interest.queue, []).append(interest)
-        return Route(
+        return SubjectRoute(
             tuple(interest for interest in found if not interest.queue),
             tuple(tuple(members) for members in groups.values()),
             tuple(s for s in self._streams if any(matches(pattern, subject) for pattern in s.spec.subjects)),
         )
 
 
-def _collect(node: _Node, tokens: list[str], depth: int) -> Iterator[Interest]:
+def _collect(node: _Node, tokens: list[str], depth: int) -> Iterator[MemorySubscription]:
     if depth == len(tokens):
         yield from node.here.values()
         return

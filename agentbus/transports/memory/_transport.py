@@ -29,10 +29,10 @@ from .._interface import (
 )
 from .._stream_specs import stamped, stamped_batch
 from ._broker import MemoryBroker
-from ._connection import MESSAGE_BYTES, Link, Observer, header_bytes
-from ._consumer import Pull
-from ._ordered_consumer import Following
-from ._subscription_trie import Interest
+from ._connection import MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
+from ._consumer import PullSubscription
+from ._ordered_consumer import MemoryOrderedConsumer
+from ._subscription_trie import MemorySubscription
 
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
@@ -56,10 +56,10 @@ class MemoryTransport:
     def __init__(self, broker: MemoryBroker, *, name: str = "") -> None:
         self._broker = broker
         self._exchange = broker.exchange
-        self._link = Link(name or broker.new_name())
+        self._link = MemoryConnection(name or broker.new_name())
         self._state = LinkState.CONNECTING
         self._watcher: LinkWatcher | None = None
-        self._interests: dict[Interest, None] = {}
+        self._interests: dict[MemorySubscription, None] = {}
         self._asked: dict[asyncio.Future[Any], None] = {}
         self._linked: dict[asyncio.Future[None], None] = {}
         self._largest = broker.max_payload + MESSAGE_BYTES
@@ -72,7 +72,7 @@ class MemoryTransport:
         return self._link.name
 
     @property
-    def link(self) -> Link:
+    def link(self) -> MemoryConnection:
         """The broker's end of this connection."""
         return self._link
 
@@ -132,7 +132,7 @@ class MemoryTransport:
             await self._ask(_nothing, deadline - asyncio.get_running_loop().time(), "writable")
         self._has_link()
 
-    def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Interest:
+    def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> MemorySubscription:
         """See `Transport.subscribe`."""
         self._not_closed()
         check_subject(subject, pattern=True)
@@ -214,7 +214,7 @@ class MemoryTransport:
         *,
         after: int | None = None,
         timeout_s: float = 5.0,
-    ) -> Following:
+    ) -> MemoryOrderedConsumer:
         """See `Transport.follow`."""
         left_s = await self._wait_for_link(timeout_s)
         operate = partial(self._exchange.follow, stream, filters, self._link, receiver, after)
@@ -223,7 +223,9 @@ class MemoryTransport:
         except NotConnected as error:
             raise StorageFailed(str(error)) from None
 
-    async def consume(self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0) -> Pull:
+    async def consume(
+        self, spec: ConsumerSpec, receiver: Callable[[Job], None], *, timeout_s: float = 5.0
+    ) -> PullSubscription:
         """See `Transport.consume`."""
         left_s = await self._wait_for_link(timeout_s)
         return await self._ask(
@@ -313,11 +315,11 @@ class MemoryTransport:
         self._broker.dismiss(self._link, reason)
         self._link.up = False
 
-    def _register(self, interest: Interest) -> None:
+    def _register(self, interest: MemorySubscription) -> None:
         if interest.active:
             self._exchange.routes.add(interest)
 
-    def _forget(self, interest: Interest) -> None:
+    def _forget(self, interest: MemorySubscription) -> None:
         self._interests.pop(interest, None)
         self._exchange.routes.remove(interest)
 

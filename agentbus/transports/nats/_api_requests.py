@@ -28,7 +28,7 @@ Question = tuple[str, bytes, str, bytes]
 """A request that needs no validation: subject, body, our own reply subject, and encoded headers."""
 
 
-class Wire(Protocol):
+class JetStreamTransport(Protocol):
     """The part of the transport that the JetStream code uses."""
 
     @property
@@ -74,7 +74,7 @@ class Wire(Protocol):
         ...
 
 
-class Outcome(Enum):
+class ApiOutcome(Enum):
     """How a request to the broker ended."""
 
     ANSWERED = "answered"
@@ -86,26 +86,26 @@ class Outcome(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ApiReply:
     """The outcome of a request to the broker, and the body of the reply if there was one."""
 
-    outcome: Outcome
+    outcome: ApiOutcome
     body: bytes = b""
 
 
-_LATE, _LOST, _CLOSED = Answer(Outcome.LATE), Answer(Outcome.LOST), Answer(Outcome.CLOSED)
-_NOBODY = Answer(Outcome.NO_RESPONDERS)
+_LATE, _LOST, _CLOSED = ApiReply(ApiOutcome.LATE), ApiReply(ApiOutcome.LOST), ApiReply(ApiOutcome.CLOSED)
+_NOBODY = ApiReply(ApiOutcome.NO_RESPONDERS)
 
 
-class Inbox:
+class ApiInbox:
     """The pending requests of one transport to the broker."""
 
     __slots__ = ("_loop", "_next", "_prefix", "_sweeper", "_waiting", "_wire")
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: JetStreamTransport) -> None:
         self._wire = wire
         self._prefix = f"{wire.inbox}.r."
-        self._waiting: dict[str, tuple[asyncio.Future[Answer], float]] = {}
+        self._waiting: dict[str, tuple[asyncio.Future[ApiReply], float]] = {}
         self._next = 0
         self._sweeper: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop | None = None  # looking it up costs a system call
@@ -116,7 +116,7 @@ class Inbox:
         """The number of pending requests."""
         return len(self._waiting)
 
-    async def ask(self, subject: str, body: bytes, headers: Headers | None, until: float) -> Answer:
+    async def ask(self, subject: str, body: bytes, headers: Headers | None, until: float) -> ApiReply:
         """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`."""
         token = self._fresh()
         self._wire.send(subject, body, self._prefix + token, headers)
@@ -125,7 +125,7 @@ class Inbox:
         finally:
             self._waiting.pop(token, None)
 
-    async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float) -> Answer:
+    async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float) -> ApiReply:
         """Like `ask`, but with headers that are already encoded."""
         token = self._fresh()
         self._wire.ask(((subject, body, self._prefix + token, block),))
@@ -140,11 +140,11 @@ class Inbox:
         self._next += 1
         return str(self._next)
 
-    def _waited(self, token: str, until: float) -> asyncio.Future[Answer]:
+    def _waited(self, token: str, until: float) -> asyncio.Future[ApiReply]:
         loop = self._loop
         if loop is None:
             loop = self._loop = asyncio.get_running_loop()
-        answer: asyncio.Future[Answer] = loop.create_future()
+        answer: asyncio.Future[ApiReply] = loop.create_future()
         self._waiting[token] = (answer, until)
         if self._sweeper is None:
             self._sweeper = loop.call_later(SWEEP_S, self._sweep, loop.time)
@@ -161,7 +161,7 @@ class Inbox:
             self._sweeper.cancel()
             self._sweeper = None
 
-    def _end(self, answer: Answer) -> None:
+    def _end(self, answer: ApiReply) -> None:
         for future, _ in self._waiting.values():
             if not future.done():
                 future.set_result(answer)
@@ -172,10 +172,10 @@ class Inbox:
         if waiting is None or waiting[0].done():
             return
         if isinstance(headers, Denial):
-            waiting[0].set_result(Answer(Outcome.DENIED, headers.get("Nats-Service-Error", "").encode()))
+            waiting[0].set_result(ApiReply(ApiOutcome.DENIED, headers.get("Nats-Service-Error", "").encode()))
             return
         nobody = headers is not None and not body and headers.get("Status") == "503"
-        waiting[0].set_result(_NOBODY if nobody else Answer(Outcome.ANSWERED, body))
+        waiting[0].set_result(_NOBODY if nobody else ApiReply(ApiOutcome.ANSWERED, body))
 
     def _sweep(self, clock: Callable[[], float]) -> None:
         now = clock()

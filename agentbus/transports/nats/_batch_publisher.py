@@ -22,9 +22,9 @@ import secrets
 
 from ..._backoff import backoff_s
 from ...errors import AgentBusError
-from .._interface import TOGETHER_S, Headers, Stored, Unplaced
+from .._interface import TOGETHER_S, Headers, Stored, UnsequencedMessage
 from .._stream_specs import MESSAGE_ID
-from ._api_requests import Question, Wire
+from ._api_requests import JetStreamTransport, Question
 
 FEWEST = 4
 """The number of messages in one loop iteration that enables batching for the next iteration."""
@@ -44,7 +44,7 @@ _BEGIN, _GO_ON, _COMMIT = range(3)
 _ENDS = tuple(f".{number}.{_BEGIN if number == 1 else _GO_ON}.$FI" for number in range(MOST))
 """The reply subject suffix for each message of a burst, except for the last message."""
 
-_Write = tuple[str, bytes, str, asyncio.Future[Stored | Unplaced]]
+_Write = tuple[str, bytes, str, asyncio.Future[Stored | UnsequencedMessage]]
 """The subject, body and id of a message, and the future for its result."""
 
 
@@ -73,7 +73,7 @@ class _Burst:
         self.first = 0
 
 
-class Bursts:
+class BatchPublisher:
     """Batches the durable messages of one transport to one stream. Implements `StoreBatcher`.
 
     Attributes:
@@ -93,7 +93,7 @@ class Bursts:
         "loop",
     )
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: JetStreamTransport) -> None:
         self.loop = asyncio.get_running_loop()  # looking it up costs a system call
         self._wire = wire
         self._prefix = f"{wire.inbox}.b{secrets.token_hex(6)}"
@@ -104,14 +104,14 @@ class Bursts:
         self._failures, self._resume_s = 0, 0.0
         wire.subscribe(f"{self._prefix}.>", self._receive)
 
-    def add(self, subject: str, body: bytes, message_id: str) -> asyncio.Future[Stored | Unplaced] | None:
+    def add(self, subject: str, body: bytes, message_id: str) -> asyncio.Future[Stored | UnsequencedMessage] | None:
         """Add a message to this loop iteration's burst, or return None if the caller must send it individually."""
         if not self._count:
             self.loop.call_soon(self._end_turn)
         self._count += 1
         if not self.crowded:
             return None
-        place: asyncio.Future[Stored | Unplaced] = self.loop.create_future()
+        place: asyncio.Future[Stored | UnsequencedMessage] = self.loop.create_future()
         self._gathered.append((subject, body, message_id, place))
         return place
 
@@ -186,4 +186,4 @@ class Bursts:
             if stream:
                 place.set_result(_stored(stream, sequence))
             else:
-                place.set_result(Unplaced(subject, body, message_id, stored, sent_s))
+                place.set_result(UnsequencedMessage(subject, body, message_id, stored, sent_s))

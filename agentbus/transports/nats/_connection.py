@@ -34,7 +34,7 @@ from typing import Any, Protocol
 from weakref import WeakSet
 
 from ...errors import NotConnected, PayloadTooLarge
-from ._protocol import PING, PONG, Interest, Reader, View, WireError
+from ._protocol import PING, PONG, ParserSubscription, ProtocolParser, SubscriptionLookup, WireError
 
 PING_INTERVAL_S = 1.0
 SILENT_PINGS = 2
@@ -57,10 +57,10 @@ WRITE_LIMIT = 64 << 20
 """The maximum size of the write buffer in bytes. Beyond it, sending raises `NotConnected`."""
 
 
-class Owner(Protocol):
+class ConnectionOwner(Protocol):
     """Receives the events of a connection."""
 
-    def link_lost(self, link: Link, reason: str) -> None:
+    def link_lost(self, link: NatsConnection, reason: str) -> None:
         """Called when the connection is permanently lost."""
         ...
 
@@ -68,12 +68,12 @@ class Owner(Protocol):
         """Called when the server reports an error. If the server also closes the connection, `link_lost` follows."""
         ...
 
-    def receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         """Called when a receiver raises an exception."""
         ...
 
 
-_open: WeakSet[Link] = WeakSet()
+_open: WeakSet[NatsConnection] = WeakSet()
 
 
 def _forked() -> None:
@@ -93,7 +93,7 @@ SLOW = (
 """The likely reason if a server closes a connection that has just read `MUCH` bytes. The server gives no reason."""
 
 
-class Link(asyncio.Protocol):
+class NatsConnection(asyncio.Protocol):
     """An established connection to one server.
 
     Attributes:
@@ -107,7 +107,7 @@ class Link(asyncio.Protocol):
         confirmed: The number of sent messages that the server has read, as shown by its reply to a later ping.
     """
 
-    def __init__(self, where: str, info: dict[str, Any], interests: View, owner: Owner) -> None:
+    def __init__(self, where: str, info: dict[str, Any], interests: SubscriptionLookup, owner: ConnectionOwner) -> None:
         self.where = where
         self.info = info
         self.alive = True
@@ -116,7 +116,7 @@ class Link(asyncio.Protocol):
         self.written = 0
         self.sent: Callable[[], int] = int
         self.confirmed = 0
-        self.reader = Reader(interests, self, monotonic)
+        self.reader = ProtocolParser(interests, self, monotonic)
         self._owner = owner
         self._loop = asyncio.get_running_loop()
         self._room = asyncio.Event()
@@ -370,7 +370,7 @@ class Link(asyncio.Protocol):
         self._error = text
         self._owner.server_error(text)
 
-    def receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         self._owner.receiver_failed(interest, error)
 
     # closing

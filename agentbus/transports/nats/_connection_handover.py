@@ -22,8 +22,8 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 
 from .._interface import Headers
-from ._connection import Link
-from ._protocol import Interest, View
+from ._connection import NatsConnection
+from ._protocol import ParserSubscription, SubscriptionLookup
 from ._subscriptions import NatsSubscription
 
 ROUND_TRIP_S = 2.0
@@ -48,14 +48,16 @@ class Handover:
         failed: Called when a receiver raises an exception.
     """
 
-    def __init__(self, table: Mapping[int, NatsSubscription], failed: Callable[[Interest, Exception], None]) -> None:
+    def __init__(
+        self, table: Mapping[int, NatsSubscription], failed: Callable[[ParserSubscription, Exception], None]
+    ) -> None:
         self._table = table
         self._failed = failed
         self._seen: Counter[_Key] = Counter()
         self._held: list[_Held] | None = []
         self._asked: set[str] = set()
-        self.old: View = _Tapped(table, self._came_by_old)
-        self.new: View = _Tapped(table, self._came_by_new)
+        self.old: SubscriptionLookup = _RedirectedSubscriptions(table, self._came_by_old)
+        self.new: SubscriptionLookup = _RedirectedSubscriptions(table, self._came_by_new)
 
     def begin(self) -> None:
         """Start to track duplicates, because the new connection is about to subscribe."""
@@ -111,7 +113,7 @@ class Handover:
             self._asked.add(reply)
 
 
-async def last_answers(old: Link, new: Link | None) -> None:
+async def last_answers(old: NatsConnection, new: NatsConnection | None) -> None:
     """Wait for up to `LINGER_S` until the server has read everything that the old connection has sent.
 
     The new connection holds its messages meanwhile, so that they cannot overtake those replies.
@@ -126,7 +128,7 @@ async def last_answers(old: Link, new: Link | None) -> None:
     await asyncio.wait((read,), timeout=LINGER_S - ORDER_S)
 
 
-class _Tapped:
+class _RedirectedSubscriptions:
     """A view of the subscriptions that redirects one connection's messages during a handover."""
 
     __slots__ = ("_table", "_take")
@@ -139,8 +141,8 @@ class _Tapped:
         self._table = table
         self._take = take
 
-    def get(self, number: int) -> Interest | None:
+    def get(self, number: int) -> ParserSubscription | None:
         if number not in self._table:
             return None
         take = self._take
-        return Interest(lambda subject, body, reply, headers: take(number, subject, body, reply, headers))
+        return ParserSubscription(lambda subject, body, reply, headers: take(number, subject, body, reply, headers))

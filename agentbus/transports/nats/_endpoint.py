@@ -49,7 +49,7 @@ class Endpoint:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Server:
+class EndpointServer:
     """One server of an endpoint. If `secure` is set, nothing may be sent to the server without TLS."""
 
     host: str
@@ -70,7 +70,7 @@ class Server:
         return f"{'tls' if self.secure else 'nats'}://{self.where}"
 
 
-def servers(endpoint: Endpoint) -> tuple[Server, ...]:
+def servers(endpoint: Endpoint) -> tuple[EndpointServer, ...]:
     """Return the servers in an endpoint's URL, in order.
 
     Raises:
@@ -78,7 +78,7 @@ def servers(endpoint: Endpoint) -> tuple[Server, ...]:
         ConfigurationError: The URL has no valid host and port.
     """
     scheme = "nats"
-    found: list[Server] = []
+    found: list[EndpointServer] = []
     for part in filter(None, (text.strip() for text in endpoint.url.split(","))):
         if "://" in part:
             scheme = part.partition("://")[0]
@@ -90,13 +90,13 @@ def servers(endpoint: Endpoint) -> tuple[Server, ...]:
     return tuple(found)
 
 
-def _server(endpoint: Endpoint, url: str) -> Server:
+def _server(endpoint: Endpoint, url: str) -> EndpointServer:
     host, port, parts = _split(url)
     name = unquote(parts.username or "")
     word = unquote(parts.password or "")
     lone = bool(name) and parts.password is None
     own = bool(endpoint.user or endpoint.token or endpoint.creds_file or endpoint.nkey_seed or endpoint.jwt)
-    return Server(
+    return EndpointServer(
         host=host,
         port=port,
         secure=parts.scheme == "tls" or endpoint.tls is not None or endpoint.tls_first,

@@ -29,9 +29,9 @@ from nats.aio.client import Client, RawCredentials
 from nats.aio.transport import TcpTransport
 
 from ...errors import ConfigurationError, NotConnected, Unauthorized
-from ._connection import Link, Owner
-from ._endpoint import Endpoint, Server
-from ._protocol import View
+from ._connection import ConnectionOwner, NatsConnection
+from ._endpoint import Endpoint, EndpointServer
+from ._protocol import SubscriptionLookup
 
 MAX_BYTES = 1 << 20
 """The maximum size of a ``.creds`` file. A real file has a few kilobytes."""
@@ -85,7 +85,7 @@ check_client(importlib.metadata.version("nats-py"))
 class _Handshake(Client):
     """A nats-py client that only connects. Its background tasks are disabled."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: EndpointServer) -> None:
         super().__init__()
         self._server = server
 
@@ -113,7 +113,7 @@ class _Handshake(Client):
             **options,
         )
 
-    def take_over(self, interests: View, owner: Owner) -> Link:
+    def take_over(self, interests: SubscriptionLookup, owner: ConnectionOwner) -> NatsConnection:
         """Hand the socket to a new connection.
 
         The connection keeps this client alive, because the stream writer warns if it is collected before the socket
@@ -124,7 +124,7 @@ class _Handshake(Client):
         reader, writer = transport._io_reader, transport._io_writer  # pyright: ignore[reportPrivateUsage]
         assert reader is not None
         assert writer is not None
-        link = _ClientLink(self, self._server.where, dict(self._server_info), interests, owner)
+        link = _ClientConnection(self, self._server.where, dict(self._server_info), interests, owner)
         early = bytes(reader._buffer)  # pyright: ignore
         link.take_over(writer.transport, early)  # pyright: ignore[reportArgumentType]  # it can also read
         return link
@@ -175,10 +175,12 @@ class _Handshake(Client):
         return super()._connect_command()
 
 
-class _ClientLink(Link):
+class _ClientConnection(NatsConnection):
     """A connection that keeps a reference to the nats-py client that opened it."""
 
-    def __init__(self, client: Client, where: str, info: dict[str, Any], interests: View, owner: Owner) -> None:
+    def __init__(
+        self, client: Client, where: str, info: dict[str, Any], interests: SubscriptionLookup, owner: ConnectionOwner
+    ) -> None:
         super().__init__(where, info, interests, owner)
         self._client = client
 
@@ -201,15 +203,15 @@ async def cancellations_kept() -> AsyncGenerator[None]:
 
 
 async def open_link(
-    server: Server,
+    server: EndpointServer,
     endpoint: Endpoint,
-    interests: View,
-    owner: Owner,
+    interests: SubscriptionLookup,
+    owner: ConnectionOwner,
     *,
     name: str,
     context: ssl.SSLContext | None,
     timeout_s: float,
-) -> Link:
+) -> NatsConnection:
     """Open a connection to `server`.
 
     Raises:
@@ -239,7 +241,7 @@ async def open_link(
             client.abort()
 
 
-def _explained(error: Exception, server: Server, timeout_s: float, *, identity: bool) -> Exception:
+def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, identity: bool) -> Exception:
     """Translate the error of a failed attempt, and add a remedy. `identity` says whether a realm identity was used."""
     where = server.where
     if isinstance(error, TimeoutError):

@@ -18,8 +18,8 @@ from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
-from ._api_requests import Answer, Inbox, Outcome, Wire
-from ._batch_publisher import Bursts
+from ._api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
+from ._batch_publisher import BatchPublisher
 
 FIRST_TRY_S = 1.0
 """The timeout of the first attempt in seconds. It doubles after each timeout, up to `LONGEST_TRY_S`."""
@@ -69,14 +69,14 @@ class JetStream:
 
     __slots__ = ("_bursts", "_made", "_making", "inbox", "wire")
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: JetStreamTransport) -> None:
         self.wire = wire
         self._made: dict[str, StreamSpec] = {}
         self._making: set[str] = set()  # the streams that a publisher is currently recreating
-        self.inbox = Inbox(wire)
-        self._bursts: dict[str, Bursts] = {}
+        self.inbox = ApiInbox(wire)
+        self._bursts: dict[str, BatchPublisher] = {}
 
-    def bursts_to(self, subject: str) -> Bursts | None:
+    def bursts_to(self, subject: str) -> BatchPublisher | None:
         """Return the batch publisher for a subject, or None if its stream is unknown or does not allow batching."""
         for prefix, bursts in self._bursts.items():
             if subject.startswith(prefix):
@@ -107,7 +107,7 @@ class JetStream:
         await self._ensure(spec, timeout_s)
         for subject in spec.subjects if spec.bursts else ():
             if subject.endswith(".>") and subject[:-1] not in self._bursts:
-                self._bursts[subject[:-1]] = Bursts(self.wire)
+                self._bursts[subject[:-1]] = BatchPublisher(self.wire)
 
     async def _ensure(self, spec: StreamSpec, timeout_s: float) -> None:
         deadline = asyncio.get_running_loop().time() + timeout_s
@@ -200,7 +200,7 @@ class JetStream:
         headers: Headers | Callable[[], Headers] | None,
         what: str,
         deadline: float,
-        first: Answer | None = None,
+        first: ApiReply | None = None,
     ) -> dict[str, Any]:
         """Send a request with retries, and return the first reply that is not a temporary error.
 
@@ -226,32 +226,32 @@ class JetStream:
                     return reply
                 # The final error gives the last reason. If the deadline cut this attempt short, the previous reason is
                 # more informative than the timeout.
-                if not why or answer.outcome is not Outcome.LATE or until < deadline:
+                if not why or answer.outcome is not ApiOutcome.LATE or until < deadline:
                     why = said
             left = deadline - loop.time()
             if left <= 0:
                 raise StorageFailed(f"{what} in time: {why}")
-            if answer is not None and answer.outcome is Outcome.NO_RESPONDERS:
+            if answer is not None and answer.outcome is ApiOutcome.NO_RESPONDERS:
                 await self._make_again_for(subject, deadline)  # a deleted stream has no responders
-            if answer is not None and answer.outcome is Outcome.LATE:  # the timeout has served as the delay
+            if answer is not None and answer.outcome is ApiOutcome.LATE:  # the timeout has served as the delay
                 timeouts += 1
             elif self.wire.connected:
                 await asyncio.sleep(min(backoff_s(pauses, PAUSE_S, LONGEST_PAUSE_S), left))
                 pauses += 1
 
 
-def _judged(answer: Answer, what: str) -> tuple[dict[str, Any] | None, str]:
+def _judged(answer: ApiReply, what: str) -> tuple[dict[str, Any] | None, str]:
     """Return the reply, or None and the reason to retry. Raises `ApiError`, `StorageFailed` or `Closed`."""
-    if answer.outcome is Outcome.CLOSED:
+    if answer.outcome is ApiOutcome.CLOSED:
         raise Closed("the transport was closed")
-    if answer.outcome is Outcome.DENIED:
+    if answer.outcome is ApiOutcome.DENIED:
         raise Unauthorized(f"{what}: {answer.body.decode()}")
-    if answer.outcome is Outcome.NO_RESPONDERS:
+    if answer.outcome is ApiOutcome.NO_RESPONDERS:
         return None, (
             "nobody answers: start most of the cluster's servers, enable jetstream on the server, or create the stream "
             "with ensure_stream"
         )
-    if answer.outcome is not Outcome.ANSWERED:
+    if answer.outcome is not ApiOutcome.ANSWERED:
         return None, answer.outcome.value
     try:
         reply: dict[str, Any] = json.loads(answer.body)

@@ -19,7 +19,7 @@ from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import Headers, StoredMessage, Subscription
 from .._stream_specs import own_headers
-from ._api_requests import Wire
+from ._api_requests import JetStreamTransport
 from ._jetstream import STREAM_MISSING, ApiError, JetStream, nanoseconds
 from ._pull_consumer import FIRST_PAUSE_S, HEARTBEAT_S, LONGEST_PAUSE_S, REPAIR_S, TICK_S
 
@@ -27,7 +27,7 @@ FORGOTTEN_S = 10.0
 """Seconds after which the server deletes a consumer that has no subscriber."""
 
 
-class NatsFollowing:
+class OrderedConsumer:
     """Delivers the messages of a stream in order, across reconnects. Implements `agentbus.transport.Consumption`."""
 
     __slots__ = (
@@ -62,11 +62,11 @@ class NatsFollowing:
         *,
         number: int,
         rng: random.Random,
-        ended: Callable[[NatsFollowing], object],
+        ended: Callable[[OrderedConsumer], object],
     ) -> None:
         self.stream = stream
         self._stream = jetstream
-        self._wire: Wire = jetstream.wire
+        self._wire: JetStreamTransport = jetstream.wire
         self._filters = filters
         self._receiver = receiver
         self._arrived = after

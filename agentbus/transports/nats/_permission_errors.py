@@ -16,8 +16,8 @@ from collections.abc import Callable
 from ..._subjects import matches
 from ...errors import Unauthorized
 from .._interface import Denial
-from ._protocol import Interest
-from ._subscriptions import Interests
+from ._protocol import ParserSubscription
+from ._subscriptions import SubscriptionRegistry
 
 SUBJECTS = 1024
 REPLIES = 64
@@ -27,7 +27,7 @@ ERROR = "Agentbus-Error"
 _SAID = re.compile(r"permissions violation for (publish|subscription) to \"([^\"]*)\"", re.IGNORECASE)
 
 
-class Denials:
+class PermissionErrorTracker:
     """Matches the permission violations of one transport to its recent requests and subscriptions.
 
     Args:
@@ -37,7 +37,9 @@ class Denials:
 
     __slots__ = ("_asked", "_failed", "_interests", "_refused")
 
-    def __init__(self, interests: Interests, failed: Callable[[Interest, Exception], None]) -> None:
+    def __init__(
+        self, interests: SubscriptionRegistry, failed: Callable[[ParserSubscription, Exception], None]
+    ) -> None:
         self._interests = interests
         self._failed = failed
         self._asked: OrderedDict[str, deque[str]] = OrderedDict()

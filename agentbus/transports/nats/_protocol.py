@@ -48,7 +48,7 @@ class WireError(Exception):
     """The peer sent data that is not the NATS client protocol."""
 
 
-class Interest:
+class ParserSubscription:
     """The parser's view of a subscription. It is minimal, because there may be tens of thousands of them."""
 
     __slots__ = ("receiver",)
@@ -57,13 +57,13 @@ class Interest:
         self.receiver = receiver
 
 
-class View(Protocol):
+class SubscriptionLookup(Protocol):
     """Looks up subscriptions by id."""
 
-    def get(self, number: int, /) -> Interest | None: ...
+    def get(self, number: int, /) -> ParserSubscription | None: ...
 
 
-class Events(Protocol):
+class ProtocolEvents(Protocol):
     """Receives everything from the server that is not a message. It is called synchronously, in stream order."""
 
     def ping_received(self) -> None:
@@ -82,12 +82,12 @@ class Events(Protocol):
         """The server sent ``-ERR``. `text` is the message without its quotes."""
         ...
 
-    def receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         """A receiver raised an exception."""
         ...
 
 
-class Reader:
+class ProtocolParser:
     """Parses a server's byte stream, and calls the receiver of each message's subscription.
 
     A control line without a reply subject repeats as long as the bodies have the same size. Up to 4,096 such lines are
@@ -116,7 +116,9 @@ class Reader:
         "octets",
     )
 
-    def __init__(self, interests: View, events: Events, clock: Callable[[], float] = monotonic) -> None:
+    def __init__(
+        self, interests: SubscriptionLookup, events: ProtocolEvents, clock: Callable[[], float] = monotonic
+    ) -> None:
         self.messages = 0
         self.octets = 0
         self._interests = interests
@@ -128,7 +130,7 @@ class Reader:
         self._lines: dict[bytes, _Arguments] = {}
         self._subjects: dict[bytes, str] = {}
 
-    def listen(self, interests: View) -> None:
+    def listen(self, interests: SubscriptionLookup) -> None:
         """Use these subscriptions for all further input."""
         self._interests = interests
 

@@ -24,7 +24,7 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from .._interface import ConsumerSpec, Headers, Job, Subscription
-from ._api_requests import ACK, Wire
+from ._api_requests import ACK, JetStreamTransport
 from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream, nanoseconds
 
 HEARTBEAT_S = 2.0
@@ -54,7 +54,7 @@ class NatsJob:
 
     __slots__ = ("_owner", "_reply", "_settled", "attempt", "body", "headers", "sequence", "stored_at", "subject")
 
-    def __init__(self, owner: NatsConsumption, subject: str, body: bytes, headers: Headers | None, reply: str) -> None:
+    def __init__(self, owner: PullConsumer, subject: str, body: bytes, headers: Headers | None, reply: str) -> None:
         self.subject = subject
         self.body = body
         self.headers = headers
@@ -95,7 +95,7 @@ def acknowledgement(reply: str) -> tuple[int, int, int]:
     return int(tokens[at + 1]), int(tokens[at]), int(tokens[at + 3])
 
 
-class NatsConsumption:
+class PullConsumer:
     """Pulls jobs from a durable consumer with flow control. Implements `agentbus.transport.Consumption`."""
 
     __slots__ = (
@@ -135,11 +135,11 @@ class NatsConsumption:
         *,
         number: int,
         rng: random.Random,
-        ended: Callable[[NatsConsumption], object],
+        ended: Callable[[PullConsumer], object],
     ) -> None:
         self.spec = spec
         self._stream = stream
-        self._wire: Wire = stream.wire
+        self._wire: JetStreamTransport = stream.wire
         self._receiver = receiver
         self._rng = rng
         self._ended = ended

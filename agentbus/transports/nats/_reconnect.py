@@ -20,14 +20,14 @@ from typing import Any
 from ..._backoff import backoff_s
 from ...errors import AgentBusError, Closed, ConfigurationError, NotConnected, Unauthorized
 from .._interface import LinkState, LinkWatcher
-from ._connection import Link
+from ._connection import NatsConnection
 from ._connection_handover import LINGER_S, ROUND_TRIP_S, Handover, last_answers
 from ._endpoint import Endpoint, servers
 from ._handshake import SERVER_FLOOR, TlsRefused, open_link, version_of
-from ._permission_errors import Denials
-from ._protocol import Interest, View
+from ._permission_errors import PermissionErrorTracker
+from ._protocol import ParserSubscription, SubscriptionLookup
 from ._statistics import FaultLog
-from ._subscriptions import Interests, NatsSubscription
+from ._subscriptions import NatsSubscription, SubscriptionRegistry
 
 FIRST_PAUSE_S = 0.25
 """The maximum delay before the first reconnect attempt, in seconds. It doubles with each attempt."""
@@ -38,7 +38,7 @@ ATTEMPT_S = 2.0
 LONGEST_ATTEMPT_S = 5.0
 
 
-class Supervisor:
+class ConnectionSupervisor:
     """Owns the successive connections of one transport.
 
     Attributes:
@@ -60,17 +60,17 @@ class Supervisor:
         given: Endpoint,
         *,
         name: str,
-        interests: Interests,
+        interests: SubscriptionRegistry,
         resolve: Callable[[], Awaitable[Endpoint]] | None,
         rng: random.Random,
         faults: FaultLog,
         log: Any,
         up: Callable[[], None],
         down: Callable[[], None],
-        denials: Denials | None,
+        denials: PermissionErrorTracker | None,
     ) -> None:
-        self.link: Link | None = None
-        self.leaving: Link | None = None
+        self.link: NatsConnection | None = None
+        self.leaving: NatsConnection | None = None
         self.handover: Handover | None = None
         self.overfull = ""  # the server's "maximum subscriptions" error, until it is reported
         self.state = LinkState.CONNECTING
@@ -172,7 +172,7 @@ class Supervisor:
         if self.link is None:
             raise self.no_link()
 
-    def way(self, subject: str, link: Link) -> Link:
+    def way(self, subject: str, link: NatsConnection) -> NatsConnection:
         """Choose the connection for a message. After a handover, a reply uses the connection of its request."""
         leaving, handover = self.leaving, self.handover
         if leaving is None or handover is None or not leaving.alive or ".in." not in subject:
@@ -242,7 +242,7 @@ class Supervisor:
             self._hurried.clear()
             self._lingering = asyncio.get_running_loop().create_task(self._linger(), name=f"nats-leaving:{self._name}")
 
-    async def _change(self, old: Link, link: Link, handover: Handover) -> None:
+    async def _change(self, old: NatsConnection, link: NatsConnection, handover: Handover) -> None:
         """Switch to the new connection.
 
         The old connection first delivers all of its messages. The new connection then delivers the messages that did
@@ -302,13 +302,13 @@ class Supervisor:
             self._retain(old)
             old.abandon()
 
-    async def _open(self, timeout_s: float, handover: Handover | None = None, near: str = "") -> Link:
+    async def _open(self, timeout_s: float, handover: Handover | None = None, near: str = "") -> NatsConnection:
         """Connect to the first server that accepts, and restore all subscriptions.
 
         The server `near` is tried first, because only the same server can order the messages that it sends on both
         connections of a handover.
         """
-        view: View = self._interests.table if handover is None else handover.new
+        view: SubscriptionLookup = self._interests.table if handover is None else handover.new
         endpoint = await self._endpoint(timeout_s)
         found = list(servers(endpoint))
         self._rng.shuffle(found)
@@ -340,7 +340,7 @@ class Supervisor:
         except TimeoutError:
             raise NotConnected(f"resolve() did not return an endpoint within {timeout_s:g} s") from None
 
-    async def _restore(self, link: Link, timeout_s: float, handover: Handover | None) -> None:
+    async def _restore(self, link: NatsConnection, timeout_s: float, handover: Handover | None) -> None:
         """Subscribe to everything on a new connection, and wait until the server has processed the subscriptions.
 
         During a handover, changes to subscriptions are still written to the current connection first.
@@ -364,7 +364,7 @@ class Supervisor:
                 raise NotConnected(f"{link.where} did not confirm the subscriptions within {timeout_s:g} s") from None
             raise
 
-    def _adopt(self, link: Link, *, quietly: bool = False) -> None:
+    def _adopt(self, link: NatsConnection, *, quietly: bool = False) -> None:
         """Make a connection the current one. With `quietly`, it replaces a live connection, so nothing restarts."""
         if self._closed():
             link.abandon()
@@ -397,7 +397,7 @@ class Supervisor:
             except Exception as error:
                 self._faults.note("watcher", f"the link's watcher raised {type(error).__name__}", error=error)
 
-    def _retain(self, link: Link) -> None:
+    def _retain(self, link: NatsConnection) -> None:
         self.messages += link.reader.messages
         self.octets += link.reader.octets
         self.written += link.written
@@ -408,7 +408,7 @@ class Supervisor:
         if self.link is not None:
             self.link.sent = sent
 
-    def _miss(self, link: Link) -> int:
+    def _miss(self, link: NatsConnection) -> int:
         """Count the messages that the server had not confirmed when a connection closed."""
         missed = self.sent() - link.confirmed
         self.unconfirmed += missed
@@ -416,7 +416,7 @@ class Supervisor:
 
     # ConnectionOwner
 
-    def link_lost(self, link: Link, reason: str) -> None:
+    def link_lost(self, link: NatsConnection, reason: str) -> None:
         """See `ConnectionOwner.link_lost`."""
         if link is self.leaving:
             return  # `_leave` adds its counters later
@@ -446,7 +446,7 @@ class Supervisor:
         if denied and self._denials is not None:
             self._denials.said(text)
 
-    def receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         """See `ConnectionOwner.receiver_failed`."""
         subject = interest.subject if isinstance(interest, NatsSubscription) else ""
         self._faults.note("receiver", f"a receiver of {subject!r} raised {type(error).__name__}: {error}", error=error)

@@ -21,7 +21,7 @@ from ._protocol import parse_headers
 _NO_MESSAGE, _NO_SEQUENCE = 10037, 10043
 
 
-class Reading:
+class StreamMessageApi:
     """Implements the methods of `Transport` that read, list, purge and delete stored messages."""
 
     __slots__ = ("_stream",)

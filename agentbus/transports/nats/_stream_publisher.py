@@ -24,7 +24,7 @@ from dataclasses import replace
 from ...errors import Conflict, NotConnected, StorageFailed
 from .._interface import TOGETHER_S, Headers, Stored, Write
 from .._stream_specs import MESSAGE_ID, stamped, stamped_batch
-from ._api_requests import Answer
+from ._api_requests import ApiReply
 from ._connection import too_large
 from ._jetstream import FIRST_TRY_S, ApiError, JetStream
 from ._protocol import encode_headers
@@ -37,7 +37,7 @@ _STORED = re.compile(rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq"
 """The acknowledgement of a message that was not stored before."""
 
 
-class Storing:
+class StreamPublisher:
     """Implements `Transport.store` and `Transport.store_all` for JetStream."""
 
     __slots__ = ("_stream",)
@@ -94,7 +94,7 @@ class Storing:
         marks: Headers,
         timeout_s: float,
         deadline: float | None = None,
-        first: Answer | None = None,
+        first: ApiReply | None = None,
     ) -> Stored:
         """Store a message with the headers `marks` from `stamped`.
 

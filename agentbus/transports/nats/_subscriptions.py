@@ -9,16 +9,16 @@ from __future__ import annotations
 from ..._subjects import check_subject
 from ...errors import SubjectError
 from .._interface import Receiver
-from ._connection import Link
-from ._protocol import LONGEST_SUBJECT, Interest, sub_line, unsub_line
+from ._connection import NatsConnection
+from ._protocol import LONGEST_SUBJECT, ParserSubscription, sub_line, unsub_line
 
 
-class NatsSubscription(Interest):
+class NatsSubscription(ParserSubscription):
     """A subscription to a subject. Implements `agentbus.transport.Subscription`."""
 
     __slots__ = ("_table", "number", "queue", "subject")
 
-    def __init__(self, table: Interests, subject: str, queue: str, number: int, receiver: Receiver) -> None:
+    def __init__(self, table: SubscriptionRegistry, subject: str, queue: str, number: int, receiver: Receiver) -> None:
         super().__init__(receiver)
         self._table = table
         self.subject = subject
@@ -32,7 +32,7 @@ class NatsSubscription(Interest):
         self._table.retire(self.number, self.receiver)
 
 
-class Interests:
+class SubscriptionRegistry:
     """All subscriptions of one transport.
 
     Attributes:
@@ -45,8 +45,8 @@ class Interests:
 
     def __init__(self) -> None:
         self.table: dict[int, NatsSubscription] = {}
-        self.link: Link | None = None
-        self.other: Link | None = None
+        self.link: NatsConnection | None = None
+        self.other: NatsConnection | None = None
         self._last = 0
         self._retired: set[int] = set()
 

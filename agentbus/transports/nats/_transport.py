@@ -32,27 +32,27 @@ from .._interface import (
     LinkWatcher,
     Position,
     Receiver,
+    StoreBatcher,
     Stored,
     StoredMessage,
     StreamSpec,
     StreamState,
     Subscription,
-    Together,
     Write,
 )
 from ._api_requests import ACK, Question
 from ._connection import too_large
 from ._endpoint import Endpoint, servers
 from ._jetstream import JetStream
-from ._ordered_consumer import NatsFollowing
-from ._permission_errors import Denials
-from ._protocol import Interest, checked_subject, encode_headers
-from ._pull_consumer import NatsConsumption
-from ._reconnect import Supervisor
+from ._ordered_consumer import OrderedConsumer
+from ._permission_errors import PermissionErrorTracker
+from ._protocol import ParserSubscription, checked_subject, encode_headers
+from ._pull_consumer import PullConsumer
+from ._reconnect import ConnectionSupervisor
 from ._statistics import FaultLog, NatsStatistics
-from ._stream_messages import Reading
-from ._stream_publisher import Storing
-from ._subscriptions import Interests, NatsSubscription
+from ._stream_messages import StreamMessageApi
+from ._stream_publisher import StreamPublisher
+from ._subscriptions import NatsSubscription, SubscriptionRegistry
 
 __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
 
@@ -119,16 +119,16 @@ class NatsTransport:
         self._rng = rng or random.Random()
         log = get_logger("agentbus.nats", connection=name)
         self._faults = FaultLog(log)
-        self._interests = Interests()
+        self._interests = SubscriptionRegistry()
         self._heads: dict[str, bytes] = {}
-        self._denials = Denials(self._interests, self._receiver_failed)
+        self._denials = PermissionErrorTracker(self._interests, self._receiver_failed)
         self._restricted = restricted
         self.makes_streams = makes_streams
         self._sent = 0
         self._dropped = 0
-        self._consumptions: dict[NatsConsumption | NatsFollowing, None] = {}
+        self._consumptions: dict[PullConsumer | OrderedConsumer, None] = {}
         self._consumers = 0
-        self._links = Supervisor(
+        self._links = ConnectionSupervisor(
             given,
             name=name,
             interests=self._interests,
@@ -142,8 +142,8 @@ class NatsTransport:
         )
         self._links.sent = lambda: self._sent
         self._stream = JetStream(self)
-        self._storing = Storing(self._stream)
-        self._reading = Reading(self._stream)
+        self._storing = StreamPublisher(self._stream)
+        self._reading = StreamMessageApi(self._stream)
 
     # properties
 
@@ -363,7 +363,7 @@ class NatsTransport:
             return await self._storing.store_plain(subject, body, message_id, timeout_s, alone=headers is not None)
         return await self._storing.store_marked(subject, body, message_id, headers, expected, among, ttl_s, timeout_s)
 
-    def together(self, subject: str) -> Together | None:
+    def together(self, subject: str) -> StoreBatcher | None:
         """See `BatchingTransport.together`. Batching is off if a subclass overrides `store`, which must see all."""
         return self._stream.bursts_to(subject) if type(self).store is NatsTransport.store else None
 
@@ -412,7 +412,7 @@ class NatsTransport:
     ) -> Consumption:
         """See `Transport.follow`."""
         self._consumers += 1
-        following = NatsFollowing(
+        following = OrderedConsumer(
             self._stream,
             stream,
             tuple(filters),
@@ -438,7 +438,7 @@ class NatsTransport:
     ) -> Consumption:
         """See `Transport.consume`."""
         self._consumers += 1
-        consumption = NatsConsumption(
+        consumption = PullConsumer(
             self._stream,
             spec,
             receiver,
@@ -482,7 +482,7 @@ class NatsTransport:
         """Count and log a fault."""
         self._faults.note(kind, text, error=error)
 
-    def _receiver_failed(self, interest: Interest, error: Exception) -> None:
+    def _receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         self._links.receiver_failed(interest, error)
 
     def _head(self, subject: str) -> bytes:
