@@ -398,6 +398,8 @@ class SchemaMismatch(RequestFailed):
     """
 
     code = 400
+    needs_stream: bool = False
+    """Whether the behavior streams its reply, so that it must be called with `stream`."""
 
 
 class HopLimitExceeded(RequestFailed):
