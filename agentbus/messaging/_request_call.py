@@ -15,11 +15,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
-from importlib import import_module
 from typing import Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from .. import _late as late
 from ..errors import (
     AgentBusError,
     Busy,
@@ -294,7 +294,7 @@ def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> boo
         return True
     if responder.turn is None or call.future.done() or not _is_interruption(error):
         return False
-    reading = import_module("agentbus.storage.turns._resumable_reply").read_on(call, responder, error)
+    reading = late.read_on(call, responder, error)
     task = responder.resumed = call.future.get_loop().create_task(reading, name=f"resume turn {responder.turn.id}")
     call.future.add_done_callback(lambda _: task.cancel())
     return True
