@@ -229,7 +229,7 @@ class ShardScheduler(Generic[S]):
         held = self._holdings.pop(shard, None)
         if held is not None:
             held[1].cancel()
-            self._ctx.log.info("shard released", shard=shard, reason=reason)
+            self._ctx.log.info("shard put down", shard=shard, reason=reason)
             self._report_due_s = self._ctx.now()
 
     def _ended(self, shard: int, task: asyncio.Task[None]) -> None:

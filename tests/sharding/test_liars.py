@@ -135,8 +135,8 @@ def test_a_liar_that_names_another_node_is_accused_on_its_own() -> None:
 
         liar = WrongResults(JOB, config=CONFIG)
         first = await sim.node("n0", agents={"m": Membership(fast()), "w0": liar})
-        assert liar._desk is not None
-        liar._desk._journal = Disguised(first.transport, "default", JOB)
+        assert liar._scheduler is not None
+        liar._scheduler._journal = Disguised(first.transport, "default", JOB)
         await sim.sleep(3.0)
         worker = Chain(JOB, config=CONFIG, accuse=accuse)
         node = await sim.node("n1", agents={"m": Membership(fast()), "w1": worker})

@@ -30,13 +30,13 @@ def test_a_lease_that_is_acquired_while_the_worker_stops_starts_no_work(seed: in
         while not worker.held:
             await sim.sleep(0.01)
         await sim.sleep(after_s)
-        desk = worker._desk
-        assert desk is not None
-        acquiring += 0 < len(desk.held) < JOB.shards
+        scheduler = worker._scheduler
+        assert scheduler is not None
+        acquiring += 0 < len(scheduler.held) < JOB.shards
         await sim.stop("n0")
         left = [task.get_name() for task in asyncio.all_tasks() if ": shard " in task.get_name()]
         assert not left
-        assert not desk.held
+        assert not scheduler.held
         assert not unheard
 
     for step in range(seed, 40, 3):

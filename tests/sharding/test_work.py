@@ -144,9 +144,9 @@ def test_a_report_in_anothers_name_is_not_believed() -> None:
         held = [shard for worker in workers for shard in worker.held]
         assert sorted(held) == list(range(JOB.shards))
         for worker in workers:
-            desk = worker._desk
-            assert desk is not None
-            assert {candidate.peer.name for candidate in desk._fleet.candidates(0)} == {"w0", "w1", "w2"}
+            scheduler = worker._scheduler
+            assert scheduler is not None
+            assert {candidate.peer.name for candidate in scheduler._fleet.candidates(0)} == {"w0", "w1", "w2"}
 
     Simulation(41, limit_s=300.0).run(scenario)
 

@@ -114,7 +114,7 @@ class EscrowClient:
         return await self.do(transaction, Settle(hold=hold, amount=amount))
 
     async def refund(self, transaction: str, hold: str) -> Receipt:
-        """Return a hold to the payer. The payee's owner may call this at any time, and the payer's owner after expiry."""
+        """Return a hold to the payer. The payee's owner may always call this, and the payer's owner after expiry."""
         return await self.do(transaction, Refund(hold=hold))
 
     async def dispute(self, transaction: str, hold: str) -> Receipt:
