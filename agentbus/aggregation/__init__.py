@@ -1,4 +1,4 @@
-"""Aggregates of a whole fleet by gossip, without a central server: counts, means, extrema and quantiles."""
+"""Gossip-based aggregation over a whole fleet without a central server: counts, means, extrema and quantiles."""
 
 from __future__ import annotations
 

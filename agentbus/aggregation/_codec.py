@@ -1,4 +1,4 @@
-"""Packets and estimates, to protobuf and back. Received bytes are not trusted."""
+"""Convert packets and estimates to and from protobuf. Received messages are not trusted."""
 
 from __future__ import annotations
 
@@ -20,14 +20,13 @@ __all__ = ["Aggregate", "EstimateReply", "EstimateRequest", "decode", "encode", 
 
 VERSION = 1
 MAX_NUMBER = 1 << 62
-"""Epochs' numbers are below it, so that there is always a next one."""
+"""The upper bound of epoch numbers, which ensures that a next number exists."""
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _KINDS = {int(kind): kind for kind in PacketKind}
 
 
 def encode(packet: Packet) -> Aggregate:
-    """A packet for one node."""
     return Aggregate(
         version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]
@@ -44,7 +43,7 @@ def encode(packet: Packet) -> Aggregate:
 
 
 def decode(message: Aggregate) -> Packet | None:
-    """The packet, or None when it is of a later version, of nobody, or makes no sense."""
+    """Decode a packet, or return None if it has a later version or invalid fields."""
     kind = _KINDS.get(message.kind)
     if kind is None or message.version > VERSION or not 0 < message.epoch < MAX_NUMBER:
         return None
@@ -69,7 +68,7 @@ def decode(message: Aggregate) -> Packet | None:
 
 
 def encode_estimate(node: str, name: str, estimate: Estimate | None) -> EstimateReply:
-    """An estimate as a reply."""
+    """Encode an estimate as a reply."""
     if estimate is None:
         return EstimateReply(node=node)
     summary = estimate.summary

@@ -1,4 +1,4 @@
-"""The settings, and the formula beside each."""
+"""The settings of aggregation, with their formulas and presets."""
 
 from __future__ import annotations
 
@@ -18,18 +18,19 @@ PUSH_SUM_SHRINKS = 0.5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AggregationConfig:
-    """All settings. `local`, `lan` and `wan` differ in the period.
+    """The settings of an `Aggregator`. The presets `local`, `lan` and `wan` differ in the period.
 
     Attributes:
-        mode: ``"push-pull"``: two nodes take the mean of what they hold; ``"push-sum"``: a node gives half away.
-        period_s: seconds between two rounds of a node.
-        precision: the relative difference between the nodes' estimates after `settle_rounds`, from which on an epoch
-            counts.
-        epochs: an epoch ends after so many times `settle_rounds`. Then old extrema, and the effects of a broken node,
-            are forgotten.
-        spread_rounds: up to so many more rounds, at random, so that few nodes begin the next epoch at once.
-        repeats: how many pushes without a reply are repeated in a round.
-        max_keys: numbers that a node may contribute in all: 3 a series and one a bin.
+        mode: With ``"push-pull"``, two nodes average their values. With ``"push-sum"``, a node sends half of its value
+            to another node.
+        period_s: Seconds between two rounds of a node.
+        precision: The relative difference between the nodes' estimates after `settle_rounds` rounds. From then on, the
+            estimates of an epoch are used.
+        epochs: The length of an epoch, in multiples of `settle_rounds`. A new epoch forgets old extrema and the effects
+            of faulty nodes.
+        spread_rounds: The maximum number of random extra rounds, so that few nodes start the next epoch at once.
+        repeats: The number of unanswered pushes that are repeated per round.
+        max_keys: The maximum number of values that a node may contribute. A series takes 3, and each bin takes 1.
     """
 
     mode: Literal["push-pull", "push-sum"] = "push-pull"
@@ -50,29 +51,29 @@ class AggregationConfig:
             raise ConfigurationError("aggregation: spread_rounds >= 0, repeats >= 1 and max_keys >= 4 must hold")
 
     def settle_rounds(self, members: int) -> int:
-        """Rounds until the estimates among so many nodes differ by `precision`.
+        """Return the number of rounds until the estimates of `members` nodes differ by at most `precision`.
 
-        The deviation shrinks by a constant factor a round; it begins, for the number of nodes, at sqrt(n) times the
-        mean: ``ceil(log(precision / sqrt(n)) / log(sqrt(shrinks)))``.
+        The deviation shrinks by a constant factor per round. For the count of nodes it starts at sqrt(n) times the
+        mean, which gives ``ceil(log(precision / sqrt(n)) / log(sqrt(shrinks)))``.
         """
         shrinks = PUSH_PULL_SHRINKS if self.mode == "push-pull" else PUSH_SUM_SHRINKS
         return ceil(log(self.precision / sqrt(max(1, members))) / log(sqrt(shrinks)))
 
     def epoch_rounds(self, members: int) -> int:
-        """Rounds until an epoch ends, at the least."""
+        """Return the minimum number of rounds in an epoch."""
         return ceil(self.epochs * self.settle_rounds(members))
 
 
 def local() -> AggregationConfig:
-    """One machine: 128 nodes agree after 5 s."""
+    """Return the settings for one machine. 128 nodes converge after 5 s."""
     return AggregationConfig(period_s=0.2)
 
 
 def lan() -> AggregationConfig:
-    """A data centre: 128 nodes agree after 12 s."""
+    """Return the settings for a data centre. 128 nodes converge after 12 s."""
     return AggregationConfig()
 
 
 def wan() -> AggregationConfig:
-    """Between continents: 128 nodes agree after 48 s."""
+    """Return the settings for links between continents. 128 nodes converge after 48 s."""
     return AggregationConfig(period_s=2.0)

@@ -1,16 +1,16 @@
-"""Gossip of sums: decides what each node gives to which other, and computes the fleet's numbers from that. Pure.
+"""The gossip state machine that computes sums over a fleet. It does no I/O.
 
-A mass is a sparse vector: a count, a sum, squares and bins for each series, a weight of 1 for each node, and a root of
-1 for the node that began the epoch. An epoch is one run of the protocol, of many rounds. Rounds even the masses out
-over the fleet, until each node holds the same share of all contributions. A sum is then the node's share of it, divided
-by its share of the root.
+A mass is a sparse vector. It has a count, a sum, a sum of squares and bins for each series, a weight of 1 for each
+node, and a root of 1 for the node that started the epoch. An epoch is one run of the protocol, and has many rounds. The
+rounds spread the masses over the fleet until each node holds the same share of all contributions. A node then estimates
+a sum by dividing its share of that sum by its share of the root.
 
-* push-sum: a node gives half of what it holds to a random other (D. Kempe, A. Dobra, J. Gehrke, FOCS 2003, section 2);
-* push-pull: a node and a random other take the mean (M. Jelasity, A. Montresor, O. Babaoglu, TOCS 23(3), 2005: section
-  3.2; section 4 for epochs, and extrema).
+* In push-sum, a node sends half of its mass to a random node (D. Kempe, A. Dobra, J. Gehrke, FOCS 2003, section 2).
+* In push-pull, a node and a random node average their masses (M. Jelasity, A. Montresor, O. Babaoglu, TOCS 23(3), 2005,
+  section 3.2, and section 4 for epochs and extrema).
 
-Gifts are kept in accounts (`accounts`), so mass survives loss, duplication, reordering and churn. The end of an epoch
-begins another, so old extrema and errors disappear. Of two epochs begun at once the greater id counts.
+Transfers are recorded in accounts (`_mass_accounting`), so mass is conserved despite loss, duplication, reordering and
+churn. Each new epoch discards old extrema and errors. If two epochs start at once, the greater id wins.
 """
 
 from __future__ import annotations
@@ -47,18 +47,18 @@ from ._quantile_sketch import Summary, bins_of
 
 
 class Aggregation:
-    """The protocol's state machine on one node.
+    """The state machine of the aggregation protocol on one node.
 
     Args:
-        name: the node's name.
-        life: the number of its lifetime; it grows with each start.
-        config: the settings.
-        rng: source of random numbers.
-        now: the time in seconds. All later calls must use the same clock.
+        name: The node's name.
+        life: The number of the node's lifetime, which grows with each start.
+        config: The settings.
+        rng: The source of random numbers.
+        now: The time in seconds. All later calls must use the same clock.
 
     Attributes:
-        epoch: the run of the protocol that it takes part in.
-        rounds: rounds since it takes part in that one.
+        epoch: The current run of the protocol.
+        rounds: The number of rounds that this node has made in the current epoch.
     """
 
     def __init__(self, name: str, life: int, config: AggregationConfig, rng: late.Random, now: float) -> None:
@@ -71,7 +71,7 @@ class Aggregation:
         self._order: list[str] = []
         self._parts: dict[str, tuple[str, Mass, tuple[float, float]]] = {}
         self._extrema: Extrema = {}
-        self._asked: dict[str, int] = {}  # pushes without a reply, by whom they went to: their numbers
+        self._asked: dict[str, int] = {}  # The number of each unanswered push, by recipient.
         self._struck: set[str] = set()
         self._number = 0
         self._limit = 0
@@ -96,15 +96,15 @@ class Aggregation:
 
     @property
     def waiting(self) -> int:
-        """Pushes that had no reply yet."""
+        """The number of unanswered pushes."""
         return len(self._asked)
 
     def next_deadline(self) -> float:
-        """When to call `tick`."""
+        """Return the time at which `tick` must be called."""
         return self._at
 
     def tick(self, now: float) -> list[Effect]:
-        """One round, if it is due. Rounds that were missed are not made up for."""
+        """Run one round if it is due. Missed rounds are skipped."""
         if now < self._at:
             return []
         period_s = self.config.period_s
@@ -112,10 +112,10 @@ class Aggregation:
         return self.step()
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Takes an event; returns the effects.
+        """Handle an event, and return the effects.
 
         Raises:
-            ConfigurationError: a contribution that would make more than `max_keys`.
+            ConfigurationError: A contribution would exceed `max_keys`.
         """
         del now  # nothing here depends on it
         if isinstance(event, Packet):
@@ -130,7 +130,7 @@ class Aggregation:
         return []
 
     def step(self) -> list[Effect]:
-        """One round, whatever the time: repeats pushes that had no reply, and pushes to a random other."""
+        """Run one round regardless of the time. It repeats unanswered pushes, and pushes to a random node."""
         starter = self.epoch.starter
         rootless = self.settled and starter != self.name and starter not in self._peers
         if self.rounds >= self._limit or rootless:
@@ -139,7 +139,7 @@ class Aggregation:
         waiting = list(self._asked)[: self.config.repeats]
         out: list[Effect] = []
         for other in waiting:
-            self._asked[other] = self._asked.pop(other)  # the others are next in turn
+            self._asked[other] = self._asked.pop(other)  # Move this push to the end of the queue.
             out.append(self._push(other, self._asked[other]))
         if self._order:
             other = self._order[int(self._rng.random() * len(self._order))]
@@ -152,21 +152,23 @@ class Aggregation:
                 out.append(self._push(other, self._number))
         return out
 
-    # -- asked -----------------------------------------------------------------------------------------------------
+    # -- queries ---------------------------------------------------------------------------------------------------
 
     @property
     def settled(self) -> bool:
-        """Whether the present epoch has had enough rounds to be believed."""
+        """Whether the current epoch has had enough rounds for its estimates to be used."""
         return self.rounds >= self.config.settle_rounds(len(self._peers) + 1)
 
     def names(self) -> list[str]:
-        """The series with an estimate."""
+        """Return the names of the series that have an estimate."""
         _, _, mass, _ = self._believed()
         return sorted({key[0].rpartition("|")[0] for key in mass if key[0]})
 
     def estimate(self, name: str) -> Estimate | None:
-        """The fleet's estimate for a name, from the present epoch if it has settled, else from the one before. None
-        while there is neither, or while the mass of a node that has left is undone."""
+        """Return the estimate for a name from the current epoch if it has settled, or else from the previous epoch.
+
+        The result is None if neither is available, and while the mass of a departed node is being removed.
+        """
         epoch, rounds, mass, extrema = self._believed()
         found = [key[0] for key in mass if key[1] == COUNT and key[0].rpartition("|")[0] == name]
         weight, root = mass.get(WEIGHT, 0.0), mass.get(ROOT, 0.0)
@@ -199,12 +201,12 @@ class Aggregation:
         spread = int(self._rng.random() * (self.config.spread_rounds + 1))
         self._limit = self.config.epoch_rounds(len(self._peers) + 1) + spread
 
-    # -- the others ------------------------------------------------------------------------------------------------
+    # -- other nodes -----------------------------------------------------------------------------------------------
 
     def _meet(self, lives: Mapping[str, int]) -> None:
         lives = {name: lives[name] for name in sorted(lives) if name != self.name}
         starter = self.epoch.starter
-        if starter in self._peers and starter not in lives:  # and with it the root
+        if starter in self._peers and starter not in lives:  # The root mass has left with the starter.
             self._enter(EpochId(self.epoch.number + 1, self.name))
         for name in self._peers.keys() - lives.keys():
             self._asked.pop(name, None)
@@ -217,7 +219,8 @@ class Aggregation:
             if name in self._struck or (link is not None and link.given and self._peers.get(name) != life):
                 self._struck.discard(name)
                 self._number += 1
-                self._asked[name] = self._number  # it may hold what we have struck out, or have lost what we gave
+                # The node may hold mass that we have cancelled, or have lost what we sent.
+                self._asked[name] = self._number
         self._peers = lives
         self._order = list(lives)
 
@@ -225,13 +228,13 @@ class Aggregation:
         life = self._peers.get(packet.source)
         if life is None or packet.life < life:
             return []
-        # Step 1: agree on the epoch. Masses of two epochs must not mix. The reply to a push of an older epoch tells its
-        # sender of the present one.
+        # Step 1: agree on the epoch, because the masses of two epochs must not mix. The reply to a push from an older
+        # epoch announces the current epoch.
         if packet.epoch != self.epoch:
             if packet.epoch < self.epoch:
                 return [self._reply(packet.source, 0)] if packet.kind is PacketKind.PUSH else []
             self._enter(packet.epoch)
-        # Step 2: take what was given. A packet tells the sum of all gifts, so lost and repeated ones do no harm.
+        # Step 2: take the transferred mass. A packet carries the running total, so loss and duplication do no harm.
         link = self._ledger.link(packet.source)
         self._ledger.take(link, packet.given, packet.life, packet.sequence)
         for key, (low, high) in packet.extrema.items():
@@ -241,7 +244,7 @@ class Aggregation:
             if self._asked.get(packet.source) == packet.ask:
                 del self._asked[packet.source]
             return []
-        # Step 3: answer a push. It may come again, and is evened out once.
+        # Step 3: answer a push. A repeated push is averaged only once.
         if (packet.life, packet.ask) > link.asked:
             link.asked = (packet.life, packet.ask)
             if self.config.mode == "push-pull":
@@ -249,7 +252,7 @@ class Aggregation:
         return [self._reply(packet.source, packet.ask)]
 
     def _even_out(self, link: PeerAccount, other: Mapping[Key, float]) -> None:
-        """Gives half of what this node holds more than the other."""
+        """Transfer half of the difference between this node's mass and the other node's mass."""
         held = self._ledger.held
         keys = list(held)
         keys.extend(key for key in other if key not in held)

@@ -1,14 +1,12 @@
-"""A node's accounts: the mass that it holds, and the sums given to and taken from each other node, so that no mass is
-lost or made.
+"""Accounts of the mass that a node has sent and received, which ensure that mass is conserved.
 
-Each pair of nodes keeps, for both directions, the sum of all that was given. A packet carries that sum, not the last
-gift: the next packet replaces a lost one, and a repeated or late one changes nothing. When a node leaves, the others
-undo all that it gave and was given. Then what they hold adds up to what they contributed, without a restart.
+Each pair of nodes keeps a running total of the transfers in each direction. A packet carries that total instead of the
+last transfer. The next packet therefore replaces a lost packet, and a repeated or late packet changes nothing. When a
+node leaves, the other nodes undo all transfers to and from it. Their masses then add up to their contributions again,
+without a restart.
 
 References: P. Jesus, C. Baquero, P. S. Almeida, Fault-Tolerant Aggregation by Flow Updating, DAIS 2009; P. S. Almeida
 et al., Fault-Tolerant Aggregation: Flow-Updating Meets Mass-Distribution, OPODIS 2011.
-
-Invariant: held = own + all taken - all given.
 """
 
 from __future__ import annotations
@@ -19,13 +17,13 @@ from ._model import Key, Mass
 
 
 class PeerAccount:
-    """One other node.
+    """The account with one other node.
 
     Attributes:
-        given: the sum given to it.
-        taken: the sum taken from it.
-        heard: lifetime and sequence of the packet with that sum.
-        asked: lifetime and number of its last push that was answered.
+        given: The total sent to the node.
+        taken: The total received from the node.
+        heard: The lifetime and sequence number of the packet that carried `taken`.
+        asked: The lifetime and number of the node's last push that was answered.
     """
 
     __slots__ = ("asked", "given", "heard", "taken")
@@ -38,12 +36,12 @@ class PeerAccount:
 
 
 class MassAccounts:
-    """The accounts of one node.
+    """The accounts of one node. The invariant is ``held = own + all taken - all given``.
 
     Attributes:
-        own: the mass that it contributes.
-        held: the mass that it holds now.
-        links: by name of the other.
+        own: The mass that the node contributes.
+        held: The mass that the node currently holds.
+        links: The accounts with other nodes, by name.
     """
 
     __slots__ = ("held", "links", "own")
@@ -54,7 +52,7 @@ class MassAccounts:
         self.links: dict[str, PeerAccount] = {}
 
     def contribute(self, part: Mapping[Key, float], instead: Mapping[Key, float]) -> None:
-        """Adds `part` to the own contribution, in place of the former part."""
+        """Replace the part `instead` of this node's contribution with `part`."""
         for mass in (self.own, self.held):
             _add(mass, instead, -1.0)
             _add(mass, part, 1.0)
@@ -63,19 +61,19 @@ class MassAccounts:
                 del self.own[key]
 
     def link(self, name: str) -> PeerAccount:
-        """The link to another node."""
+        """Return the account with another node, and create it if necessary."""
         link = self.links.get(name)
         if link is None:
             link = self.links[name] = PeerAccount()
         return link
 
     def give(self, link: PeerAccount, gift: Mapping[Key, float]) -> None:
-        """Gives; what is negative is taken."""
+        """Transfer mass to another node. Negative values are transferred from that node."""
         _add(link.given, gift, 1.0)
         _add(self.held, gift, -1.0)
 
     def take(self, link: PeerAccount, given: Mapping[Key, float], life: int, sequence: int) -> bool:
-        """Notes the sum that the other node has given. Returns whether it has changed."""
+        """Record the total that another node has sent. Return False if the packet is outdated."""
         if (life, sequence) <= link.heard:
             return False
         _add(self.held, link.taken, -1.0)
@@ -85,12 +83,12 @@ class MassAccounts:
         return True
 
     def reborn(self, link: PeerAccount, life: int) -> None:
-        """The other node has restarted: undoes what its former lifetime gave."""
+        """Undo the transfers of a node's previous lifetime, if the node has restarted."""
         if life > link.heard[0]:
             self.take(link, {}, life, 0)
 
     def strike(self, name: str) -> bool:
-        """Removes another node, and undoes all that was given. Returns whether there was a link."""
+        """Remove another node, and undo all transfers with it. Return whether it had an account."""
         link = self.links.pop(name, None)
         if link is None:
             return False
@@ -99,7 +97,7 @@ class MassAccounts:
         return True
 
     def restart(self) -> None:
-        """Begins a new epoch: the node holds its own contribution again."""
+        """Start a new epoch, in which the node holds only its own contribution."""
         self.held = dict(self.own)
         self.links = {}
 

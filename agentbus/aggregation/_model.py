@@ -1,4 +1,4 @@
-"""Masses, and the packets that carry them: frozen values."""
+"""The immutable values of the aggregation protocol: masses, packets, events and estimates."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from typing import NamedTuple
 from ._quantile_sketch import Summary
 
 Key = tuple[str, str, int]
-"""A place in a mass: series, what (see below), and which bin."""
+"""A component of a mass: the series, the kind of value (see below) and the index of the bin."""
 Mass = dict[Key, float]
 """A sparse vector, spread over a fleet."""
 Extrema = dict[str, tuple[float, float]]
-"""Least and greatest value of each series."""
+"""The minimum and maximum of each series."""
 
 COUNT, TOTAL, SQUARES, BIN = "n", "s", "q", "b"
 WEIGHT: Key = ("", "weight", 0)
-"""Each node contributes 1, so it tells for how much of the fleet a mass stands."""
+"""Each node contributes 1, so the weight shows how much of the fleet a mass represents."""
 ROOT: Key = ("", "root", 0)
-"""The node that began the epoch contributes 1. Shares divided by it are sums."""
+"""The node that started the epoch contributes 1. Dividing a share by the share of the root gives a sum."""
 
 
 def series(name: str, tag: str) -> str:
-    """A series: all contributions with one name and one kind of bins."""
+    """Return the key of a series, which consists of all contributions with the same name and bins."""
     return f"{name}|{tag}"
 
 
 class EpochId(NamedTuple):
-    """The id of one run of the protocol. Of two, the greater one counts."""
+    """The id of one run of the protocol. If two epochs meet, the greater id wins."""
 
     number: int
     starter: str
@@ -47,15 +47,15 @@ class Packet:
     """One message between two nodes.
 
     Attributes:
-        kind: a push wants a reply.
-        source: the sender's name.
-        life: the number of the sender's lifetime; it grows with each start.
-        epoch: the run of the protocol to which it belongs.
-        sequence: grows with each packet of the sender.
-        ask: the number of the push, or of the push that is answered. A push that is repeated keeps it.
-        given: all that the sender has given to the receiver in this epoch, less what it took.
-        held: all that the sender holds; in a push of push-pull only.
-        extrema: the extrema that the sender knows.
+        kind: A push, or the reply to a push.
+        source: The sender's name.
+        life: The number of the sender's lifetime, which grows with each start.
+        epoch: The run of the protocol that the packet belongs to.
+        sequence: A number that grows with each packet of the sender.
+        ask: The number of the push, or of the push that is answered. A repeated push keeps its number.
+        given: The net total that the sender has transferred to the receiver in this epoch.
+        held: The sender's whole mass. It is set only in a push of push-pull.
+        extrema: The extrema that the sender knows.
     """
 
     kind: PacketKind
@@ -80,7 +80,7 @@ Effect = Send
 
 
 class Contribute(NamedTuple):
-    """Event: this node's contribution under a name, in place of the former one."""
+    """Event: set or replace this node's contribution under a name."""
 
     name: str
     summary: Summary
@@ -103,13 +103,13 @@ Event = Packet | Contribute | Withdraw | Peers
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """The fleet's estimate for a name.
+    """An estimate of the values that the whole fleet has contributed under one name.
 
     Attributes:
-        nodes: how many nodes take part, those that contribute nothing to this name included.
-        summary: of all their numbers.
-        epoch: the run of the protocol that it comes from.
-        rounds: rounds that run has had here.
+        nodes: The number of participating nodes, including those that contribute nothing under this name.
+        summary: The summary of the values of all nodes.
+        epoch: The run of the protocol that produced the estimate.
+        rounds: The number of rounds that this node has made in that epoch.
     """
 
     nodes: float
@@ -119,39 +119,39 @@ class Estimate:
 
     @property
     def count(self) -> float:
-        """How many numbers there are in the fleet."""
+        """The number of values in the fleet."""
         return self.summary.count
 
     @property
     def total(self) -> float:
-        """Their sum."""
+        """The sum of the values."""
         return self.summary.total
 
     @property
     def mean(self) -> float:
-        """Their mean."""
+        """The mean of the values."""
         return self.summary.mean
 
     @property
     def variance(self) -> float:
-        """Their variance."""
+        """The variance of the values."""
         return self.summary.variance
 
     @property
     def deviation(self) -> float:
-        """Their standard deviation."""
+        """The standard deviation of the values."""
         return self.summary.deviation
 
     @property
     def minimum(self) -> float:
-        """The least of them, in this epoch."""
+        """The smallest value in this epoch."""
         return self.summary.minimum
 
     @property
     def maximum(self) -> float:
-        """The greatest of them, in this epoch."""
+        """The largest value in this epoch."""
         return self.summary.maximum
 
     def quantile(self, share: float) -> float:
-        """The value below which `share` of them lie: see `Summary.quantile`."""
+        """Return the value below which the fraction `share` of the values lies. See `Summary.quantile`."""
         return self.summary.quantile(share)

@@ -1,7 +1,8 @@
-"""A mergeable summary of many numbers, without keeping them: count, sum, mean, variance, extrema and quantiles.
+"""A mergeable histogram sketch, which gives the count, sum, mean, variance, extrema and quantiles of many values.
 
-Two summaries merged are the summary of both sets, exactly; a summary times a factor is that of so many copies. So
-summaries can be added and halved, which is all that gossip does with them.
+Merging two summaries gives exactly the summary of both sets, and scaling a summary gives the summary of that many
+copies. Summaries can therefore be added and halved, which is all that gossip needs. Bins have either a relative or an
+absolute width.
 """
 
 from __future__ import annotations
@@ -15,35 +16,36 @@ from .._validation import number, real, settle_numbers, shown
 from ..errors import ConfigurationError
 
 SMALLEST = 1e-9
-"""Numbers nearer to zero than this count as zero where bins are relative ..."""
+"""With relative bins, values closer to zero than this count as zero."""
 LARGEST = 1e12
-"""... and numbers beyond this as this."""
+"""With relative bins, larger magnitudes are clamped to this value."""
 
 
 class Bins(Protocol):
-    """Numbered intervals, in the order of the numbers; two nodes' bins are the same when their tags are."""
+    """The bins of a histogram, numbered in ascending order. Bins with equal tags are equal."""
 
     @property
     def tag(self) -> str:
-        """How these bins are written on the wire; `bins_of` reads it."""
+        """The string that identifies these bins on the wire."""
         ...
 
     def index(self, value: float) -> int:
-        """The bin of a value."""
+        """Return the index of the bin that contains a value."""
         ...
 
     def bounds(self, index: int) -> tuple[float, float]:
-        """Least and greatest value of a bin."""
+        """Return the lower and upper bound of a bin."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Relative:
-    """Bins whose ends differ by a factor of ``1 + error``: for latencies, sizes, counts.
+    """Bins whose bounds differ by a factor of ``1 + error``. Use them for latencies, sizes and counts.
 
-    After C. Masson, J. E. Rim, H. K. Lee, DDSketch, PVLDB 12(12), 2019, section 2. Between `SMALLEST` and `LARGEST`
-    there are ``log(LARGEST / SMALLEST) / log(1 + error)`` of them for each sign, 4,859 with an error of 1%; those that
-    a fleet's values touch are held and sent.
+    There are ``log(1e21) / log(1 + error)`` bins for each sign, which cover the magnitudes from 1e-9 to 1e12. That is
+    4,859 bins for an error of 1%. Only bins that contain values are stored and sent.
+
+    Reference: C. Masson, J. E. Rim, H. K. Lee, DDSketch, PVLDB 12(12), 2019, section 2.
 
     Args:
         error: the largest relative error of a quantile.
@@ -58,11 +60,11 @@ class Relative:
 
     @property
     def tag(self) -> str:
-        """``r`` and the error."""
+        """The letter ``r``, followed by the error."""
         return f"r{self.error!r}"
 
     def index(self, value: float) -> int:
-        """0 for zero; positive and negative numbers outwards."""
+        """Return the bin of a value. Zero is in bin 0, and negative values have negative indexes."""
         size = abs(value)
         if size <= SMALLEST:
             return 0
@@ -70,7 +72,7 @@ class Relative:
         return place if value > 0 else -place
 
     def bounds(self, index: int) -> tuple[float, float]:
-        """The ends of the bin."""
+        """Return the lower and upper bound of a bin."""
         if index == 0:
             return -SMALLEST, SMALLEST
         place = abs(index)
@@ -81,7 +83,7 @@ class Relative:
 
 @dataclass(frozen=True, slots=True)
 class Absolute:
-    """Bins of one width: for scores, shares, and other values of a known range.
+    """Bins of equal width. Use them for scores, fractions and other values with a known range.
 
     Args:
         width: the largest error of a quantile, in the unit of the values.
@@ -96,20 +98,20 @@ class Absolute:
 
     @property
     def tag(self) -> str:
-        """``a`` and the width."""
+        """The letter ``a``, followed by the width."""
         return f"a{self.width!r}"
 
     def index(self, value: float) -> int:
-        """The bin that begins at ``index * width``; the outermost hold what lies beyond."""
+        """Return the bin of a value. A bin starts at ``index * width``, and the outermost bins have no outer limit."""
         return min(max(floor(value / self.width), -(1 << 30)), 1 << 30)
 
     def bounds(self, index: int) -> tuple[float, float]:
-        """The ends of the bin."""
+        """Return the lower and upper bound of a bin."""
         return index * self.width, (index + 1) * self.width
 
 
 def bins_of(tag: str) -> Bins | None:
-    """The bins of a tag; None for the empty one, and for one that makes no sense."""
+    """Parse a tag, or return None if it is empty or invalid."""
     kind = {"r": Relative, "a": Absolute}.get(tag[:1])
     try:
         return kind(float(tag[1:])) if kind is not None else None
@@ -120,18 +122,18 @@ def bins_of(tag: str) -> Bins | None:
 
 
 class Summary:
-    """A summary of numbers.
+    """A summary of many values, which does not store the values themselves.
 
     Args:
-        values: the first ones.
-        bins: where quantiles are counted; None: quantiles are not asked for.
+        values: The initial values.
+        bins: The histogram bins for quantiles. With None, quantiles are not available.
 
     Attributes:
-        count: how many. A real number in an estimate.
-        total: their sum.
-        squares: the sum of their squares.
-        minimum, maximum: infinite while there is none.
-        masses: how many in each bin.
+        count: The number of values. In an estimate, it need not be an integer.
+        total: The sum of the values.
+        squares: The sum of their squares.
+        minimum, maximum: The extrema, which are infinite while the summary is empty.
+        masses: The number of values in each bin.
     """
 
     __slots__ = ("bins", "count", "masses", "maximum", "minimum", "squares", "total")
@@ -150,10 +152,10 @@ class Summary:
     def __repr__(self) -> str:
         return f"<Summary of {self.count:g}: mean {self.mean:g}, deviation {self.deviation:g}>"
 
-    # -- taking in -------------------------------------------------------------------------------------------------
+    # -- updates ---------------------------------------------------------------------------------------------------
 
     def add(self, value: float) -> None:
-        """Takes one number in. Raises `ValueError` for one that is not finite, and for several at once."""
+        """Add one value. Raises `ValueError` unless it is a single finite number."""
         found = value if type(value) is float else real(value)
         if found is None:
             raise ValueError(f"a summary takes one number at a time, not {shown(value)}: write Summary(values)")
@@ -170,7 +172,7 @@ class Summary:
             self.masses[index] = self.masses.get(index, 0.0) + 1.0
 
     def merge(self, other: Summary) -> None:
-        """Takes all of another in. Raises `ConfigurationError` when it has other bins."""
+        """Add all values of another summary. Raises `ConfigurationError` if its bins differ."""
         if self.bins != other.bins:
             raise ConfigurationError(f"summaries with bins {self.bins} and {other.bins} can't be merged: use the same")
         self.count += other.count
@@ -181,17 +183,20 @@ class Summary:
         for index, mass in other.masses.items():
             self.masses[index] = self.masses.get(index, 0.0) + mass
 
-    # -- asked -----------------------------------------------------------------------------------------------------
+    # -- queries ---------------------------------------------------------------------------------------------------
 
     @property
     def mean(self) -> float:
-        """The mean; NaN when there is nothing."""
+        """The mean, or NaN if the summary is empty."""
         return self.total / self.count if self.count > 0.0 else nan
 
     @property
     def variance(self) -> float:
-        """The population's variance; NaN when there is nothing. Its error grows with the square of the mean: take a
-        constant off values whose mean is a thousand times their deviation."""
+        """The population variance, or NaN if the summary is empty.
+
+        Its rounding error grows with the square of the mean. If the mean is a thousand times the deviation, subtract a
+        constant from the values.
+        """
         return max(0.0, self.squares / self.count - self.mean**2) if self.count > 0.0 else nan
 
     @property
@@ -200,9 +205,9 @@ class Summary:
         return sqrt(self.variance)
 
     def quantile(self, share: float) -> float:
-        """The value below which `share` of the numbers lie; NaN when there is nothing.
+        """Return the value below which the fraction `share` of the values lies, or NaN if the summary is empty.
 
-        It is in the bin of the true one: off by a bin's width at most. Within a bin, numbers count as evenly spread.
+        The error is at most the width of one bin. Values are assumed to be spread evenly within a bin.
 
         Raises:
             ConfigurationError: there are no bins, or `share` is not from 0 to 1.

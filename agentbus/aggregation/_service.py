@@ -1,4 +1,4 @@
-"""The agent `Aggregator`: one on each node."""
+"""The `Aggregator` agent, which drives the aggregation state machine on one node."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from ._model import Contribute, Effect, Estimate, Peers, Withdraw
 from ._quantile_sketch import Summary
 
 PATIENCE_S = 0.1
-"""The longest wait of a tick, and so the longest time that the agent needs to stop."""
+"""The longest wait in one tick, which also bounds the time that the agent needs to stop."""
 
 
 class Aggregator(Agent):
-    """Computes aggregates over all nodes: count, mean, variance, extrema and quantiles.
+    """Computes the count, mean, variance, extrema and quantiles of values across all nodes.
 
-    It needs to know the other nodes: host it beside `agentbus.membership.Membership`. Each node that takes part hosts
-    one, under the same agent name. After a failure of its own it continues, and keeps its contributions.
+    Host one `Aggregator` on each participating node, under the same agent name, together with
+    `agentbus.membership.Membership`. After an error, the agent resumes and keeps its contributions.
 
     Args:
-        config: the settings; all nodes of a realm should have the same. By default `lan()`.
+        config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """
 
     version = "1.0.0"
@@ -43,16 +43,16 @@ class Aggregator(Agent):
     # -- what this node's other agents call ------------------------------------------------------------------------
 
     def contribute(self, name: str, value: float | Summary) -> None:
-        """Sets this node's contribution under a name, in place of the former one.
+        """Set or replace this node's contribution under a name.
 
         Args:
-            name: any text without ``|``.
-            value: one number, or a summary of many. All nodes' summaries under one name need the same bins. Numbers
-                added to the summary later count when it is contributed again.
+            name: Any non-empty string without ``|``.
+            value: One number, or a summary of many numbers. All nodes must use the same bins for a name. Values that
+                are added to the summary later count only after it is contributed again.
 
         Raises:
-            ConfigurationError: it would make more than `max_keys` numbers.
-            ValueError: the name has a ``|``, or the number is not finite.
+            ConfigurationError: The node's contributions would exceed `max_keys`.
+            ValueError: The name contains ``|``, or the number is not finite.
         """
         if "|" in name or not name:
             raise ValueError(f"aggregation: the name {name!r}: write some text without '|'")
@@ -69,15 +69,17 @@ class Aggregator(Agent):
             self._machine.handle(Withdraw(name), 0.0)
 
     def estimate(self, name: str) -> Estimate | None:
-        """The fleet's estimate for a name. None until the first epoch has settled, which takes
-        `AggregationConfig.settle_rounds` rounds."""
+        """Return the fleet's estimate for a name.
+
+        The result is None until the first epoch has settled, which takes `AggregationConfig.settle_rounds` rounds.
+        """
         return None if self._machine is None else self._machine.estimate(name)
 
     # -- behaviors -------------------------------------------------------------------------------------------------
 
     @on_start
     async def wake(self, ctx: Context) -> None:
-        """Makes the machine."""
+        """Create the state machine."""
         self._ctx = ctx
         self._machine = Aggregation(ctx.node, ctx.epoch, self.config, ctx.rng, ctx.now())
         for part in self._early.values():
@@ -86,7 +88,7 @@ class Aggregator(Agent):
 
     @every(0.001, immediately=True)
     async def act(self, ctx: Context) -> None:
-        """One step: waits until the next round is due, and makes it."""
+        """Wait until the next round is due, and run it."""
         machine = self._machine
         if machine is None:
             return
@@ -97,7 +99,7 @@ class Aggregator(Agent):
 
     @on(Aggregate, topic="{node}", mailbox=1_024, overflow="drop_oldest")
     async def hear(self, message: Aggregate, ctx: Context) -> None:
-        """A packet for this node."""
+        """Handle a packet for this node."""
         packet = decode(message)
         if packet is None or self._machine is None:
             ctx.log.debug("a packet of another version", topic=ctx.topic)
@@ -109,11 +111,11 @@ class Aggregator(Agent):
         """Answers a request for an estimate."""
         return encode_estimate(ctx.node, request.name, self.estimate(request.name))
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internals -------------------------------------------------------------------------------------------------
 
     def _look_around(self, machine: Aggregation, ctx: Context) -> None:
         lives: dict[str, int] = {}
-        for peer in ctx.peers.alive():  # by name and epoch: the last life of a node counts
+        for peer in ctx.peers.alive():  # The latest lifetime of each node counts.
             if peer.id.name == ctx.me and peer.node != ctx.node:
                 lives[peer.node] = max(peer.id.epoch, lives.get(peer.node, 0))
         if lives != self._lives:
@@ -121,11 +123,11 @@ class Aggregator(Agent):
             machine.handle(Peers(lives), ctx.now())
 
     async def _send(self, effects: list[Effect], ctx: Context) -> None:
-        speak = self._ctx or ctx  # what a packet causes is no hop further: gossip has no end
+        speak = self._ctx or ctx  # Gossip never ends, so replies must not increase the hop count.
         for effect in effects:
             try:
                 await speak.publish(encode(effect.packet), topic=effect.to, timeout_s=self.config.period_s)
             except NotConnected:
-                return  # what was not sent is made good by the next packet
+                return  # The next packet replaces the unsent one.
             except PayloadTooLarge as error:
                 ctx.log.warning("aggregates do not fit a message: fewer series, or wider bins", error=str(error))

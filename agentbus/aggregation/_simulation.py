@@ -1,6 +1,6 @@
-"""Simulates a fleet in rounds, without a clock or a network, for tests, benchmarks and experiments.
+"""Simulate aggregation in rounds, without a clock or a network, for tests, benchmarks and experiments.
 
-Deterministic: the seed decides all.
+The seed determines the whole run.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from ._quantile_sketch import Summary
 
 
 class Rounds:
-    """A simulated fleet, whose machines receive packets at once.
+    """A simulated fleet in which packets arrive instantly.
 
     Args:
-        config: the settings of all machines.
-        seed: of the random numbers.
-        order: ``"sequence"``: one node after the other, shuffled anew each round, and what it says is heard and
-            answered before the next begins (GETPAIR_SEQ of Jelasity et al., section 3.3.2); ``"together"``: all make
-            their round, then all hear (Kempe et al.).
-        loss: probability that a packet is lost.
-        duplicate: probability that it comes twice.
+        config: The settings of all nodes.
+        seed: The seed of the random numbers.
+        order: With ``"sequence"``, nodes take turns in an order that is shuffled each round, and each exchange finishes
+            before the next starts (GETPAIR_SEQ of Jelasity et al., section 3.3.2). With ``"together"``, all nodes send
+            first, and then all receive (Kempe et al.).
+        loss: The probability that a packet is lost.
+        duplicate: The probability that a packet is delivered twice.
 
     Attributes:
-        machines: by name.
-        sent: packets.
+        machines: The state machine of each node, by name.
+        sent: The number of packets sent.
     """
 
     def __init__(
@@ -53,25 +53,25 @@ class Rounds:
         self._life = 0
 
     def join(self, *names: str) -> None:
-        """Starts nodes; one that was there before begins a new lifetime."""
+        """Start nodes. A node that existed before starts a new lifetime."""
         for name in names:
             self._life += 1
             self.machines[name] = Aggregation(name, self._life, self.config, Random(self._rng.random()), 0.0)
         self._introduce()
 
     def leave(self, *names: str) -> None:
-        """Removes nodes, and tells all others."""
+        """Remove nodes, and notify all other nodes."""
         for name in names:
             del self.machines[name]
         self._introduce()
 
     def contribute(self, node: str, name: str, value: float | Summary) -> None:
-        """A node's contribution under a name: one number, or a summary of many."""
+        """Set a node's contribution under a name to one number or to a summary."""
         summary = value if isinstance(value, Summary) else Summary([value])
         self.machines[node].handle(Contribute(name, summary), 0.0)
 
     def run(self, rounds: int = 1) -> None:
-        """Runs that many rounds of all nodes."""
+        """Run this many rounds on all nodes."""
         for _ in range(rounds):
             if self.order == "together":
                 self._deliver([machine.step() for machine in self.machines.values()])
@@ -82,15 +82,15 @@ class Rounds:
                     self._deliver([machine.step()])
 
     def estimate(self, node: str, name: str) -> Estimate | None:
-        """A node's estimate of the fleet."""
+        """Return a node's estimate for a name."""
         return self.machines[node].estimate(name)
 
     def held(self) -> dict[Key, float]:
-        """The sum of what all nodes hold."""
+        """Return the sum of the masses that all nodes hold."""
         return _added(machine.held for machine in self.machines.values())
 
     def own(self) -> dict[Key, float]:
-        """The sum of all contributions."""
+        """Return the sum of all contributions."""
         return _added(machine.own for machine in self.machines.values())
 
     def _introduce(self) -> None:

@@ -1,6 +1,6 @@
-"""CAR files: blocks with their addresses in one stream, as IPFS programs exchange them.
+"""Read and write CAR files, the archive format in which IPFS programs exchange blocks.
 
-Version 1 is written. Version 2, which wraps a version 1 and an index, is read, too; the index is not used.
+Version 1 is written. Version 2, which wraps version 1 and adds an index, can also be read. The index is ignored.
 
 Reference: https://ipld.io/specs/transport/car/
 """

@@ -1,7 +1,8 @@
-"""Addresses of content: IPFS content identifiers (CIDs), read in every common form and written in one.
+"""IPFS content identifiers (CIDs), which are the addresses of content.
 
-An address is the SHA-256 of a block's bytes and a codec that says what these bytes are. Whoever has the block can check
-it. All texts of an address are equal once they are read: version 0 or 1, any base, a bare address or a URL.
+An address consists of the SHA-256 of a block and a codec that describes the block's format, so anybody can verify a
+block. All common spellings parse to equal values: version 0 or 1, any base, a bare address or a URL. Addresses are
+always printed in one form.
 
 Reference: https://github.com/multiformats/cid
 """

@@ -1,8 +1,8 @@
-"""Nodes of a DAG of content: what IPFS calls dag-pb, with UnixFS data in it.
+"""Encode and decode DAG nodes in the IPFS format dag-pb, with UnixFS data.
 
-A file of one piece is that piece. A larger file, a folder and a symbolic link are nodes: links to other blocks, and a
-few fields that say what the node is. The bytes of a node are its address, so `encode_node` writes them in one way only:
-links first, sorted by name.
+A file of one piece is stored as a raw block. Larger files, folders and symbolic links are nodes, which consist of links
+to other blocks and a few fields. The bytes of a node determine its address, so `encode_node` uses a canonical encoding:
+links come first, sorted by name.
 
 References: https://ipld.io/specs/codecs/dag-pb/spec/, https://specs.ipfs.tech/unixfs/
 """

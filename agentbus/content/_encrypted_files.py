@@ -1,8 +1,8 @@
-"""Encrypted files: `Sealer` makes their blocks, `SealedWalk` reads them back. Both need little memory.
+"""Streaming encryption of files in constant memory. `Sealer` writes the blocks, and `SealedWalk` reads them.
 
-Each file has a key of its own, made of the addition's key and 32 random bytes that begin the file. It is cut so that
-each piece, encrypted, is one block. The nonce of a piece is its number, and a mark on the last one. So a piece that was
-moved, repeated or left out can't be decrypted, and neither can a file that was cut off.
+Each file has its own key, derived from the key of the addition and a 32-byte random salt at the start of the file. The
+file is split so that each encrypted piece fills one block. The nonce of a piece consists of its number and a flag for
+the last piece. Decryption therefore fails if a piece was moved, repeated or omitted, or if the file was truncated.
 
 References: V. T. Hoang, R. Reyhanitabar, P. Rogaway, D. Vizár: Online Authenticated-Encryption and its Nonce-Reuse
 Misuse-Resistance, CRYPTO 2015 (the construction STREAM); RFC 8439 (ChaCha20-Poly1305).

@@ -1,8 +1,8 @@
-"""Files as blocks: `FileBuilder` makes them from a stream, `FileWalk` reads them back. Both need little memory.
+"""Split files into blocks with `FileBuilder`, and read them with `FileWalk`. Both need little memory.
 
-A file is cut into pieces of 1 MiB, and each piece is a block as it is. A file of one piece is that block. Above more
-pieces stand nodes of at most 1,024 links each, all pieces equally deep: the profile ``unixfs-v1-2025``, by which other
-programs of IPFS find the same address for the same file.
+A file is split into raw blocks of 1 MiB. A file of one piece is that block. Larger files form a balanced tree with at
+most 1,024 links per node. This is the profile ``unixfs-v1-2025``, so other IPFS programs compute the same address for
+the same file.
 
 Reference: https://specs.ipfs.tech/ipips/ipip-0499/
 """

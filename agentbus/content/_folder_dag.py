@@ -1,8 +1,8 @@
-"""Folders as blocks: `build_folder` makes them from links to their entries, `FolderWalk` reads them back.
+"""Encode folders as blocks with `build_folder`, and read them with `FolderWalk`.
 
-A folder is one node with a link for each entry. Above 256 KiB it becomes a tree of shards (a HAMT): the first byte of
-the hash of a name is its place among the 256 of the root; names that share a place go into a shard below it, by the
-next byte. A shard is looked up by name without reading the others.
+A folder is one node with a link for each entry. Above 256 KiB it becomes a hash array mapped trie (HAMT) of shards. The
+first byte of a name's hash selects one of the 256 slots of the root. Names that share a slot move into a child shard,
+where the next byte selects the slot. Looking up a name reads only the shards on its path.
 
 Reference: https://specs.ipfs.tech/unixfs/
 """

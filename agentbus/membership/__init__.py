@@ -1,8 +1,8 @@
-"""Tells which nodes and agents are alive, by SWIM with Lifeguard.
+"""Cluster membership and failure detection by SWIM with Lifeguard.
 
-Use ``Node(url, agents=[Membership(lan()), ...])``. Then the node's `peers` are the agents of all nodes of the realm
-that host a `Membership`, and its agents hear `PeerEvent` and `Fault` on the topic ``{node}`` (`agentbus.faults`).
-`Swim` is the protocol's state machine, for simulations.
+Use ``Node(url, agents=[Membership(lan()), ...])``. The node's `peers` then include the agents of all nodes in the realm
+that host a `Membership`. The node's agents receive `PeerEvent` and `Fault` (see `agentbus.faults`) on the topic
+``{node}``. `Swim` is the protocol's state machine, for use in simulations.
 """
 
 from __future__ import annotations

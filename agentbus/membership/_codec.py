@@ -1,7 +1,7 @@
-"""Packets and words, to protobuf and back.
+"""Convert membership packets and updates to and from protobuf.
 
-Received bytes are not trusted: a packet that this version does not understand gives None, and a word that is not valid
-is left out.
+Received messages are not trusted. A packet that this version does not understand decodes to None, and invalid updates
+are omitted.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ __all__ = [
 
 VERSION = 1
 MAX_NUMBER = 1 << 63
-"""Numbers of lifetimes and incarnations stay below it, so that there is always a next one."""
+"""The upper bound of lifetime and incarnation numbers, which ensures that a next number exists."""
 MAX_ACCUSERS = 32
-"""Accusers of one node that are read."""
+"""The maximum number of accusers that are decoded for one node."""
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _KINDS = {int(kind): kind for kind in PacketKind if kind is not PacketKind.JOIN}
@@ -44,7 +44,7 @@ _STATES = {int(state) + 1: state for state in State}
 
 
 def encode(packet: Packet) -> Gossip:
-    """A packet for one node."""
+    """Encode a packet for one node."""
     return Gossip(
         version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]
@@ -57,7 +57,7 @@ def encode(packet: Packet) -> Gossip:
 
 
 def decode(message: Gossip) -> Packet | None:
-    """The packet, or None when it is of a later version, or of nobody."""
+    """Decode a packet, or return None if it has a later version or an invalid name."""
     kind = _KINDS.get(message.kind)
     if kind is None or message.version > VERSION or not _NAME.fullmatch(message.source):
         return None
@@ -68,12 +68,12 @@ def decode(message: Gossip) -> Packet | None:
 
 
 def encode_join(packet: Packet) -> Join:
-    """A packet for everybody."""
+    """Encode a join, which is broadcast to all nodes."""
     return Join(version=VERSION, word=_encode_word(packet.words[0]), untold=bool(packet.sequence))
 
 
 def decode_join(message: Join) -> Packet | None:
-    """The packet, or None when it is of a later version, or makes no sense."""
+    """Decode a join, or return None if it has a later version or is invalid."""
     words = _decode_words([message.word])
     if message.version > VERSION or not words or words[0].state is not State.ALIVE:
         return None
@@ -81,17 +81,17 @@ def decode_join(message: Join) -> Packet | None:
 
 
 def encode_members(node: str, health: int, frozen: bool, words: Iterable[Word]) -> MembersReply:
-    """A node's table as a reply."""
+    """Encode a node's member table as a reply."""
     members = [_encode_word(word) for word in sorted(words, key=lambda word: word.node)]
     return MembersReply(node=node, health=health, frozen=frozen, members=members)
 
 
 def read_members(body: bytes) -> tuple[str, tuple[Word, ...]]:
-    """The answering node and its table, from the bytes of a `MembersReply`. Raises `ValueError` for other bytes."""
+    """Decode a `MembersReply` into the node's name and its table. Raises `ValueError` for other bytes."""
     reply = MembersReply()
     try:
         reply.ParseFromString(body)
-    except Exception as error:  # DecodeError has no home of its own in every runtime
+    except Exception as error:  # The class of DecodeError differs between protobuf runtimes.
         raise ValueError(f"not a MembersReply: {error}") from None
     return reply.node, _decode_words(reply.members)
 

@@ -1,16 +1,16 @@
-"""The settings, each with its formula, and the time to detect a crash that follows.
+"""The settings of membership, their presets, and the resulting time to detect a crash.
 
-Time until a crash is detected (n live members, period T, without loss):
+With n live members, the period T and no packet loss, detection has three phases:
 
-* first probed by anybody: each of n - 1 nodes probes one of the others a period, so the chance that nobody probes
-  the dead one in a period is ``(1 - 1/(n-1))^(n-1)``, about 1/e: e/(e-1) = 1.58 periods in synchronous rounds (SWIM,
-  section 3.1), a mean of T when the nodes' rounds are not aligned;
-* then that probe fails: T;
-* then the suspicion runs for ``alpha * max(1, log10 n) * T`` at the least, which is reached when K more nodes have
-  found the same, after about K more periods; and for beta times as long when nobody else finds it.
+1. The crashed node is probed. Each of the other n - 1 nodes probes one node per period, so the chance that no node
+   probes it in a period is ``(1 - 1/(n-1))^(n-1)``, or about 1/e. This phase takes e/(e-1) = 1.58 periods in
+   synchronous rounds (SWIM, section 3.1), and T on average if the rounds are not aligned.
+2. The probe fails, which takes T.
+3. The suspicion times out. The minimum timeout is ``alpha * max(1, log10 n) * T``. It applies once K more nodes have
+   confirmed the suspicion, which takes about K periods. Without confirmations, the timeout is beta times as long.
 
-So a crash is declared after about ``T * (2 + alpha * max(1, log10 n))``, and everybody knows one or two gossip
-intervals later. `expected_detection_s` computes it for a configuration.
+A crash is therefore declared after about ``T * (2 + alpha * max(1, log10 n))``, and all nodes know of it one or two
+gossip intervals later. `expected_detection_s` computes this time for a configuration.
 """
 
 from __future__ import annotations
@@ -24,48 +24,51 @@ from ._suspicion_timeout import scale
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MembershipConfig:
-    """All settings of membership. `local`, `lan` and `wan` give sets that go together; `dataclasses.replace` changes
-    one.
+    """The settings of `Membership`.
+
+    Start from the preset `local`, `lan` or `wan`, and change single values with `dataclasses.replace`.
 
     Attributes:
-        period_s: T, seconds between two probes; longer by (1 + health score) when this node is not well.
-        timeout_s: seconds until other nodes are asked to ping in this one's place; longer by the same.
-        indirect: how many nodes are asked to ping in this one's place (SWIM's k).
-        alpha: shortest suspicion ``alpha * max(1, log10(n)) * period_s``.
-        beta: longest suspicion, in multiples of the shortest.
-        confirmations: K, further accusers that make a suspicion as short as can be; at most n - 2.
-        retransmit: lambda: each node passes a word on ``lambda * ceil(log10(n + 1))`` times.
-        gossip_s, fanout: while there is news, it goes to `fanout` random nodes each `gossip_s` seconds, beside
-            riding on pings and acks.
-        push_pull_s: seconds between two exchanges of everything with a random node; 0 for never.
-        revive_s: seconds between two pings to one of the failed, so that a healed partition is found; 0 for never.
-        rejoin_s: some node of the realm repeats its `Join` about each `rejoin_s` seconds, a single node each
-            ``n * rejoin_s``, so that nodes that have forgotten one another meet again; 0 for never.
-        join_s: seconds until a new node without an answer asks again; and, after a clock was set back, the seconds in
-            which a restarted node outranks its former lifetime.
-        answers: nodes that answer a joiner, expected: each does by chance ``answers / n``.
-        answer_within_s: answers are spread over so many seconds.
-        probe_order: ``"round-robin"``: everyone once before anyone twice, in an order shuffled at each turn, which
-            bounds the time to the first probe by ``(2n - 1) * T``; ``"random"``: SWIM's analysis.
-        max_health: the largest local health score (Lifeguard's S).
-        nack_share: a node that was asked to ping, and has no answer after this share of ``period_s - timeout_s``, says
-            so.
-        reclaim_s: seconds for which the dead are remembered in full.
-        max_members: nodes that are remembered, dead and alive; further ones are ignored.
-        packet_bytes: bytes of words on one packet.
-        table_bytes: bytes of one packet of push-pull; a larger table goes in several.
-        agents_bytes: bytes that one node may use to describe its agents; further agents are left out.
-        local_health: Lifeguard's local health multiplier. This and the next three can be turned off to compare.
-        nacks: Lifeguard's: an intermediary that gets no answer says so.
-        buddy: Lifeguard's: a ping tells a suspected node that it is suspected.
-        confirm: Lifeguard's: suspicions shrink with confirmations; without, each takes the shortest time.
-        voices: how many nodes must report a death, or the suspicion before it, until it is believed. This node's own
-            finding counts as one. With 1, as in SWIM, any member can have any other taken for dead.
-        freeze: no verdicts while this node's own link or loop is not well.
-        lag_s: a timer that fires so late means that this node was stopped or starved. Default period_s / 4.
-        settle_s: seconds without verdicts after such a lag, to hear what waited.
-        outage_settle_s: seconds without verdicts after the link was down: others have to come back, too; more than
-            the transport's longest wait between two attempts.
+        period_s: Seconds between two probes (T). It is multiplied by 1 plus the local health score.
+        timeout_s: Seconds to wait for an ack before probing indirectly. It is multiplied in the same way.
+        indirect: The number of nodes that are asked for an indirect probe (k in SWIM).
+        alpha: The factor in the minimum suspicion timeout, ``alpha * max(1, log10(n)) * period_s``.
+        beta: The maximum suspicion timeout, as a multiple of the minimum.
+        confirmations: The number of further accusers (K) that reduce the timeout to its minimum. At most n - 2 are
+            required.
+        retransmit: Each node forwards an update ``retransmit * ceil(log10(n + 1))`` times (lambda in SWIM).
+        gossip_s, fanout: Pending updates are sent to `fanout` random nodes every `gossip_s` seconds, in addition to
+            being piggybacked on pings and acks.
+        push_pull_s: Seconds between two exchanges of the whole table with a random node. 0 disables them.
+        revive_s: Seconds between two pings to a failed node, which detect a healed partition. 0 disables them.
+        rejoin_s: The mean time in seconds between repeated joins in the whole realm, which reconnect nodes that have
+            forgotten each other. Each node repeats its join every ``n * rejoin_s`` seconds. 0 disables this.
+        join_s: Seconds until a new node repeats an unanswered join. For the same time, a restarted node can override
+            its previous lifetime even if the clock was set back.
+        answers: The expected number of nodes that answer a join. Each node answers with probability ``answers / n``.
+        answer_within_s: The seconds over which these answers are spread.
+        probe_order: ``"round-robin"`` probes all nodes in an order that is shuffled for each pass, which bounds the
+            time to the first probe by ``(2n - 1) * T``. ``"random"`` matches the analysis in the SWIM paper.
+        max_health: The maximum local health score (S in Lifeguard).
+        nack_share: The fraction of ``period_s - timeout_s`` after which an intermediary without an ack sends a nack.
+        reclaim_s: Seconds for which the full records of dead nodes are kept.
+        max_members: The maximum number of known nodes, dead or alive. Further nodes are ignored.
+        packet_bytes: The maximum size of the updates in one packet.
+        table_bytes: The maximum size of one push-pull packet. A larger table is sent in several packets.
+        agents_bytes: The maximum size of a node's description of its agents. Further agents are omitted.
+        local_health: Enable Lifeguard's local health multiplier. This and the next three options exist for comparisons.
+        nacks: Enable Lifeguard's nacks, with which an intermediary reports that it received no ack.
+        buddy: Enable Lifeguard's buddy system, in which a ping informs a node that it is suspected.
+        confirm: Enable Lifeguard's dynamic suspicion timeout. Without it, the minimum timeout always applies.
+        voices: The number of nodes that must report a failure, or the suspicion before it, for the failure to be
+            accepted. This node's own failed probe counts as one. With 1, as in SWIM, any member can have any other
+            member declared dead.
+        freeze: Declare no failures while this node's own connection or event loop is unhealthy.
+        lag_s: A timer that fires this late shows that the process was paused or starved. The default is a quarter of
+            the default period.
+        settle_s: Seconds without verdicts after such a lag, in which queued packets are processed.
+        outage_settle_s: Seconds without verdicts after a lost connection, in which other nodes can reconnect, too. It
+            should exceed the transport's longest delay between two connection attempts.
     """
 
     period_s: float = 1.0
@@ -122,17 +125,19 @@ class MembershipConfig:
             raise ConfigurationError("membership: agents_bytes + 512 <= packet_bytes <= table_bytes must hold")
 
     def shortest_s(self, members: int) -> float:
-        """The shortest suspicion among `members` live nodes, seconds."""
+        """Return the minimum suspicion timeout in seconds for `members` live nodes."""
         return self.alpha * scale(members) * self.period_s
 
     def expected_detection_s(self, members: int) -> float:
-        """About when a crash is declared, seconds after it, by the formula above."""
+        """Return the expected time in seconds from a crash until it is declared, for `members` live nodes."""
         return 2.0 * self.period_s + self.shortest_s(members)
 
 
 def local() -> MembershipConfig:
-    """One machine, or a rack with little else to do: a crash among 128 nodes is declared after 1.7 s, among 12 after
-    1.1 s. ``T = 0.2``, ``alpha = 3``."""
+    """Return the settings for one machine or a lightly loaded rack (``T = 0.2``, ``alpha = 3``).
+
+    A crash is declared after 1.1 s with 12 nodes, and after 1.7 s with 128 nodes.
+    """
     return MembershipConfig(
         period_s=0.2,
         timeout_s=0.08,
@@ -151,12 +156,18 @@ def local() -> MembershipConfig:
 
 
 def lan() -> MembershipConfig:
-    """A data centre: among 128 nodes a crash is declared after 10.4 s, among 12 after 6.3 s. ``T = 1, alpha = 4``."""
+    """Return the settings for a data centre (``T = 1``, ``alpha = 4``).
+
+    A crash is declared after 6.3 s with 12 nodes, and after 10.4 s with 128 nodes.
+    """
     return MembershipConfig()
 
 
 def wan() -> MembershipConfig:
-    """Between continents: among 128 nodes a crash is declared after 73 s, among 12 after 42 s. ``T = 5, alpha = 6``."""
+    """Return the settings for links between continents (``T = 5``, ``alpha = 6``).
+
+    A crash is declared after 42 s with 12 nodes, and after 73 s with 128 nodes.
+    """
     return MembershipConfig(
         period_s=5.0,
         timeout_s=2.0,

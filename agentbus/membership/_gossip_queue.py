@@ -1,4 +1,4 @@
-"""News that travels on packets, each word a limited number of times (SWIM, section 4.1)."""
+"""The queue of updates to piggyback on packets, each a limited number of times (SWIM, section 4.1)."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ class _Entry:
 
 
 class GossipQueue:
-    """The words that this node passes on: the last one about each name. Words that were sent least go first, and newer
-    ones before older ones.
+    """The updates that this node forwards. Only the latest update about each node is kept.
 
-    A word is dropped when it was sent as often as the limit says. So the queue holds no more than the table of members.
+    Updates that were sent least often go first, and newer updates go before older ones. An update is dropped when it
+    reaches the retransmission limit. The queue is never larger than the member table.
     """
 
     __slots__ = ("_bytes", "_entries", "_number")
@@ -35,7 +35,7 @@ class GossipQueue:
         return node in self._entries
 
     def put(self, word: Word) -> None:
-        """Adds a word, in place of an older one about that node."""
+        """Queue an update, and replace any older update about the same node."""
         old = self._entries.pop(word.node, None)
         if old is not None:
             self._bytes -= old.word.size
@@ -44,18 +44,18 @@ class GossipQueue:
         self._bytes += word.size
 
     def drop(self, node: str) -> None:
-        """Removes the word about that node."""
+        """Remove the update about a node."""
         old = self._entries.pop(node, None)
         if old is not None:
             self._bytes -= old.word.size
 
     def take(self, room: int, limit: int, copies: int = 1) -> tuple[Word, ...]:
-        """The words for a packet.
+        """Select the updates for a packet.
 
         Args:
-            room: bytes, at most; a word that does not fit waits.
-            limit: how often a word is sent before it is dropped.
-            copies: to how many nodes the packet goes.
+            room: The available bytes. An update that does not fit stays queued.
+            limit: The number of transmissions after which an update is dropped.
+            copies: The number of recipients of the packet.
         """
         entries = self._entries
         if not entries:

@@ -1,4 +1,4 @@
-"""This node's own health (Lifeguard, section IV.A: local health aware probe)."""
+"""Detect that this node itself is unhealthy, so that it does not declare healthy nodes failed."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from ._config import MembershipConfig
 
 
 class LocalHealth:
-    """The local health multiplier: 0 when all is well, up to `limit`.
+    """The local health multiplier of Lifeguard (section IV.A). A score of 0 means healthy.
 
-    It grows when answers that should have come did not, or when others suspect this node; each answered probe
-    lowers it by one. Probes are slower, and wait longer, by ``1 + score``.
+    The score rises when expected replies are missing, or when other nodes suspect this node. Each answered probe lowers
+    it by one. The probe period and timeout are multiplied by ``1 + score``.
 
     Args:
-        limit: the largest score; 0 turns it off.
+        limit: The maximum score. 0 disables the multiplier.
     """
 
     __slots__ = ("factor", "limit")
@@ -23,7 +23,7 @@ class LocalHealth:
 
     @property
     def score(self) -> int:
-        """0 (well) to `limit`."""
+        """The score, from 0 (healthy) to `limit`."""
         return self.factor - 1
 
     def apply(self, delta: int) -> None:
@@ -32,17 +32,17 @@ class LocalHealth:
 
 
 class PauseDetector:
-    """Whether verdicts are frozen.
+    """Suspends verdicts while this node may itself be the cause of missing replies.
 
-    Each of `late`, `proof` and `link` returns the seconds by which running suspicions are to be put off.
+    There are three signs. A timer fires late, so the process was paused or starved. No packet was answered, not even an
+    echo, so the connection or the broker is gone. Or the transport reports that it is disconnected. During such a
+    freeze, and for a while afterwards, no failure is declared and running suspicions do not age.
 
-    Args:
-        config: the settings.
-        now: when the machine begins.
+    `late`, `proof` and `link` return the seconds by which running suspicions must be postponed.
 
     Attributes:
-        proved: when the last packet was sent that is known to have been answered.
-        until: when the present freeze ends, or the last one ended.
+        proved: The send time of the latest packet that was answered.
+        until: The end of the current or the last freeze.
     """
 
     __slots__ = ("_config", "_down", "proved", "until")
@@ -55,7 +55,7 @@ class PauseDetector:
 
     @property
     def down(self) -> bool:
-        """Whether there is no link."""
+        """Whether the transport is disconnected."""
         return self._down
 
     def frozen(self, now: float) -> bool:
@@ -67,19 +67,19 @@ class PauseDetector:
         return self._config.freeze and now - self.proved > allowed_s
 
     def late(self, now: float, late_s: float) -> float:
-        """A timer fired late."""
+        """Record that a timer fired `late_s` seconds late."""
         self.proved = max(self.proved, now - self._config.period_s)  # nothing was sent meanwhile
         return self._extend(now - late_s, now + self._config.settle_s)
 
     def proof(self, sent: float, now: float, allowed_s: float) -> float:
-        """Something sent at `sent` was answered."""
+        """Record that a packet sent at time `sent` was answered."""
         before, self.proved = self.proved, max(self.proved, sent)
         if sent - before <= allowed_s:
             return 0.0
         return self._extend(before, now + self._config.outage_settle_s)
 
     def link(self, up: bool, now: float) -> float:
-        """The link went down, or is up again."""
+        """Record that the connection was lost or restored."""
         if up == (not self._down):
             return 0.0
         self._down = not up
@@ -89,7 +89,7 @@ class PauseDetector:
         return self._extend(before, now + self._config.outage_settle_s)
 
     def nobody_asked(self, now: float) -> None:
-        """Nothing was sent that could have been answered."""
+        """Record that there was no node to probe, so missing replies prove nothing."""
         self.proved = max(self.proved, now)
 
     def _extend(self, since: float, until: float) -> float:

@@ -1,29 +1,28 @@
-"""SWIM with Lifeguard: decides which node to probe and when, and what the answers mean. Pure: events in, effects out.
+"""The state machine of SWIM with Lifeguard. It takes events and returns effects, and does no I/O.
 
-Das, Gupta, Motivala: SWIM, DSN 2002; Dadgar, Phillips, Currey: Lifeguard, DSN-W 2018.
+A crash is detected in three steps:
 
-How a crash is found:
-
-1. **Probe.** In each period a node pings one other node. Without an answer in time, it asks some others to ping that
-   node, too: perhaps only the way between the two is broken (`probing`, `relays`).
-2. **Suspect.** If nobody gets an answer, the node tells others that the target is suspected. The target hears of it,
-   and refutes it by a new description of itself with a higher incarnation (`beliefs`).
+1. **Probe.** In each period, a node pings one other node. If no ack arrives in time, it asks other nodes to ping the
+   target, because only the path between the two may be broken (`_probing`).
+2. **Suspect.** If no node receives an ack, the node announces that the target is suspected. A live target refutes the
+   suspicion by announcing itself with a higher incarnation number (`_member_states`).
 3. **Declare.** A suspected node that does not refute in time has failed.
 
-How everybody hears of it:
+Updates (`Word`) spread in two ways:
 
-4. **Gossip.** Such words travel on pings and acks, and in packets of their own. Each node passes a word on a few times.
-5. **Tables.** A new node tells everybody that it joins, and some nodes answer with all that they know. Later, random
-   pairs exchange their tables now and then. So a word that was lost is not missing for long.
+* **Gossip.** Updates are piggybacked on pings and acks, and sent in packets of their own. Each node forwards an update
+  a few times.
+* **Push-pull.** A new node broadcasts a join, and a few nodes answer with their whole table. Later, random pairs of
+  nodes exchange their tables, which repairs lost updates.
 
-A node that may be ill itself gives no verdicts (`freeze`).
+The driver calls `start` once, `handle` for each event, and `tick` at `next_deadline`. It carries out the returned
+effects in order. Overdue timers may be ticked before or after queued packets, because a node that is late or otherwise
+unhealthy declares no failures (`_local_health`).
 
-The driver calls `start` once, `handle` for each event and `tick` when `next_deadline` is reached, and carries out what
-they return, in order. Timers that are overdue may be ticked before or after the packets that waited: this node notices
-that it was late and gives no verdict (`freeze`).
+Invariants: At most one probe runs at a time. A failure is declared only after a later packet was answered. The node is
+silent after `Leave`, and after a node that started later has taken its name.
 
-Invariants: at most one probe runs; a verdict is given only after something sent since was answered; the node is silent
-after `Leave`, and when another node that started later has its name.
+References: Das, Gupta, Motivala: SWIM, DSN 2002; Dadgar, Phillips, Currey: Lifeguard, DSN-W 2018.
 """
 
 from __future__ import annotations
@@ -40,22 +39,22 @@ from ._model import AgentEntry, Broadcast, Describe, Effect, Event, Link, Packet
 from ._probing import IndirectProbes, Prober
 
 MAX_FAREWELLS = 256
-"""Members that a node which leaves says good-bye to itself: from itself it needs no second voice."""
+"""The number of members that a leaving node notifies directly. A direct notice needs no second witness."""
 
 
 class Swim:
-    """The protocol's state machine on one node.
+    """The state machine of the membership protocol on one node.
 
     Args:
-        name: the node's name.
-        epoch: the start of its lifetime.
-        config: the settings.
-        rng: source of random numbers.
-        now: the time in seconds. All later calls must use the same clock.
-        agents: the agents that the node hosts.
+        name: The node's name.
+        epoch: The start of the node's current lifetime.
+        config: The settings.
+        rng: The source of random numbers.
+        now: The time in seconds. All later calls must use the same clock.
+        agents: The agents that the node hosts.
 
     Attributes:
-        started: whether `start` was called.
+        started: Whether `start` was called.
     """
 
     def __init__(
@@ -74,8 +73,8 @@ class Swim:
         self._members = self.beliefs.members
         self._rng = rng
         self.started = False
-        self._told = False  # somebody has told us all that it knows
-        self._untold = 0  # joins that nobody has answered
+        self._told = False  # Whether another node has sent its table.
+        self._untold = 0  # The number of unanswered joins.
         self._probing = Prober(self.beliefs, config, now)
         self._relays = IndirectProbes(self.beliefs, self._probing, config)
         self._gossip_at = inf
@@ -92,7 +91,7 @@ class Swim:
         return self.beliefs.over
 
     def start(self, now: float) -> list[Effect]:
-        """Joins: tells everybody, and begins to probe."""
+        """Broadcast a join, and start probing."""
         config, random = self.config, self._rng.random
         self.started = True
         self._probing.restart(now + random() * config.period_s)
@@ -102,7 +101,7 @@ class Swim:
         return self._effects(now)
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Takes an event; returns the effects."""
+        """Handle an event, and return the effects."""
         beliefs = self.beliefs
         if beliefs.over or not (self.started or isinstance(event, Describe)):
             return []
@@ -118,7 +117,7 @@ class Swim:
         return self._effects(now)
 
     def tick(self, now: float) -> list[Effect]:
-        """Carries out what is due."""
+        """Run the timers that are due, and return the effects."""
         beliefs = self.beliefs
         if beliefs.over or beliefs.freeze.down or not self.started:
             return []
@@ -127,7 +126,7 @@ class Swim:
         return self._effects(now)
 
     def next_deadline(self) -> float | None:
-        """When to call `tick`; None: not before the next event."""
+        """Return the time at which `tick` must be called, or None if no timer is pending."""
         due = self._due()
         return None if due == inf else due
 
@@ -160,7 +159,7 @@ class Swim:
             self._gossip(now)
         beliefs = self.beliefs
         if beliefs.next_expiry() <= now:
-            # A node that hears nothing can't hear a refutation either. So it tests its own link before the verdict.
+            # A disconnected node cannot receive a refutation, so it tests its own connection before the verdict.
             if beliefs.freeze.doubtful(now, self._probing.allowed_s):
                 self._probing.send_echo(now)
                 beliefs.postpone(self.config.timeout_s * beliefs.awareness.factor)
@@ -202,7 +201,7 @@ class Swim:
         kind, source, epoch, sequence, target, words = packet
         beliefs = self.beliefs
 
-        # Step 1: this node's own packets come back. Only an echo has a purpose then.
+        # Step 1: ignore this node's own packets, except for echoes.
         if source == self.name and epoch == self.epoch:
             if kind is PacketKind.ECHO:
                 self._probing.hear_echo(sequence, now)
@@ -213,22 +212,22 @@ class Swim:
             self._hear_join(packet, known, now)
             return
 
-        # Step 2: the words, before the purpose of the packet. They may introduce the sender, or end this node's life.
+        # Step 2: apply the updates first. They may introduce the sender, or supersede this node.
         if words:
             own = beliefs.own
             beliefs.hear(words, source, epoch, now, table=table)
             if beliefs.own is not own and not known:
-                # It takes this node for dead. Gossip goes only to living members, so it would not hear the refutation.
+                # The sender considers this node dead. Gossip goes only to live members, so refute directly.
                 beliefs.send(source, PacketKind.GOSSIP, 0, "", (beliefs.own,))
             if not known and beliefs.knows(source, epoch):
-                # Its description of itself was among the words. So the others count, too, which were ignored before.
+                # The sender has announced itself, so its other updates, which were ignored, now count.
                 known = True
                 beliefs.hear(words, source, epoch, now, table=table)
                 self._introduce(source, kind, now)
             if beliefs.over:
                 return
 
-        # Step 3: the purpose.
+        # Step 3: act on the kind of the packet.
         if kind is PacketKind.PING:
             self._answer_ping(source, sequence, known)
         elif kind is PacketKind.ACK:
@@ -245,13 +244,13 @@ class Swim:
         elif kind is PacketKind.TELL:
             self._told = True
 
-        # Step 4: a sender that is still unknown, or believed dead, is told so. It can refute that.
+        # Step 4: inform a sender that is still unknown or considered dead, so that it can refute.
         if not known:
             self._meet_stranger(source, kind, now)
 
     def _answer_ping(self, source: str, sequence: int, known: bool) -> None:
         words = self.beliefs.take_news()
-        if not known:  # it is believed dead, or of another life: it is told so
+        if not known:  # Inform a sender that is considered dead, or that has another lifetime.
             words = (*self._claim(source), *words)
         self.beliefs.send(source, PacketKind.ACK, sequence, self.name, words)
 
@@ -259,22 +258,22 @@ class Swim:
         word = self._members.claim(source)
         return () if word is None else (word,)
 
-    # -- strangers and tables --------------------------------------------------------------------------------------
+    # -- unknown nodes and push-pull -------------------------------------------------------------------------------
 
     def _introduce(self, source: str, kind: PacketKind, now: float) -> None:
-        """Asks a node for its table that was unknown, or believed dead, and has described itself."""
+        """Request the table of a node that was unknown or considered dead."""
         if kind is not PacketKind.ASK and kind is not PacketKind.TELL and now >= self._introduce_at:
             self._introduce_at = now + self.config.period_s
             self._send_table(PacketKind.ASK, source)
 
     def _meet_stranger(self, source: str, kind: PacketKind, now: float) -> None:
-        """Answers a sender that is unknown, or believed dead, by telling it so."""
+        """Inform a sender that it is considered dead, or request its table if it is unknown."""
         if now < self._introduce_at:
             return
         claim = self._claim(source)
         if claim:
             if kind is PacketKind.PING:
-                return  # the ack says it
+                return  # The ack already carries the update.
             self._introduce_at = now + self.config.period_s
             self.beliefs.send(source, PacketKind.GOSSIP, 0, "", claim)
         else:
@@ -311,11 +310,11 @@ class Swim:
         beliefs.hear(packet.words, source, packet.epoch, now)
         if beliefs.over or source == self.name:
             return
-        # All nodes hear a join. By chance only a few of them answer, however large the realm is.
+        # All nodes receive a join. Only a few random nodes answer, however large the realm is.
         if (packet.sequence or not known) and self._rng.random() * there < self.config.answers:
             self._at(now + self._rng.random() * self.config.answer_within_s, "tell", source)
         elif not known and beliefs.knows(source, packet.epoch):
-            beliefs.news.drop(source)  # everybody has heard it; the answering nodes pass it on to others
+            beliefs.news.drop(source)  # All nodes have received the join, and the answering nodes forward it.
 
     def _leave(self) -> None:
         last = self.beliefs.leave()

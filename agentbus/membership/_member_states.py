@@ -1,6 +1,6 @@
-"""One node's beliefs about all others, and how news changes them. Pure.
+"""One node's view of the states of all members, and the rules by which updates change it. It does no I/O.
 
-Invariants: a member's rank never falls; this node's incarnation never falls; this node counts itself as alive.
+Invariants: The rank of a member never falls. This node's incarnation never falls. This node counts itself as alive.
 """
 
 from __future__ import annotations
@@ -23,26 +23,23 @@ if TYPE_CHECKING:
     from random import Random
 
 MAX_URGENT = 256
-"""Members that may wait to be probed out of turn."""
+"""The maximum number of members that wait for an immediate probe."""
 
 
 class MemberStates:
-    """The beliefs of one node.
+    """Applies updates to the member table, runs suspicions, and refutes suspicions about this node.
 
     Args:
-        name, epoch: of this node.
-        agents: the agents that it hosts.
-        config: the settings.
-        rng: source of random numbers.
-        now: the time.
+        name, epoch: The name and epoch of this node.
+        agents: The agents that this node hosts.
 
     Attributes:
-        own: this node's last description of itself.
-        members: the others.
-        news: the words to pass on.
-        urgent: members to probe out of turn, as somebody believes them dead.
-        out: effects, collected.
-        over: whether this node is silent, because it has left, or another node that started later has its name.
+        own: This node's latest announcement of itself.
+        members: The other nodes.
+        news: The updates to forward.
+        urgent: The members to probe out of turn, because another node considers them dead.
+        out: The effects collected so far.
+        over: Whether this node is silent, because it has left or a node that started later has taken its name.
     """
 
     def __init__(
@@ -58,17 +55,17 @@ class MemberStates:
         self.out: list[Effect] = []
         self.over = False
         self._config = config
-        self._met: float | None = None  # when somebody else was first heard
+        self._met: float | None = None  # When the first packet of another node arrived.
         self._expiries: list[tuple[float, int, MemberRecord, Suspicion]] = []
         self._numbers = count()
 
     @property
     def size(self) -> int:
-        """Nodes believed alive, this one among them."""
+        """The number of nodes considered alive, including this node."""
         return len(self.members.living) + 1
 
     def take_news(self, copies: int = 1) -> tuple[Word, ...]:
-        """Words for one packet that goes to so many nodes."""
+        """Select the updates for a packet with `copies` recipients."""
         news = self.news
         if not len(news):
             return ()
@@ -76,7 +73,7 @@ class MemberStates:
         return news.take(config.packet_bytes, retransmissions(config.retransmit, self.size), copies)
 
     def table(self) -> list[tuple[Word, ...]]:
-        """The whole table, in parts of `table_bytes`. Each begins with this node's own word."""
+        """Return the whole table in parts of `table_bytes`. Each part starts with this node's own announcement."""
         parts: list[tuple[Word, ...]] = []
         part = [self.own]
         room = self._config.table_bytes - self.own.size
@@ -90,22 +87,24 @@ class MemberStates:
             room -= size
         return [*parts, tuple(part)]
 
-    # -- hearing ---------------------------------------------------------------------------------------------------
+    # -- receiving updates -----------------------------------------------------------------------------------------
 
     def knows(self, node: str, epoch: int) -> bool:
-        """Whether that node is believed alive, in that lifetime. Only then its packets count."""
+        """Return whether a node is considered alive in this lifetime. Only then do its packets count."""
         member = self.members.by_name.get(node)
         return member is not None and member.word.epoch == epoch and member.word.state < State.FAILED
 
     def hear(self, words: Iterable[Word], source: str, epoch: int, now: float, *, table: bool = False) -> None:
-        """Takes words in. All words of a living member count. Of a member that is believed dead, only words that a node
-        is alive count; of an unknown node, only what it says of itself. Words about this node itself always count, as
-        it can refute them.
+        """Apply received updates.
+
+        All updates from a live member count. From a member that is considered dead, only alive updates count. From an
+        unknown node, only its announcement of itself counts. Updates about this node always count, because this node
+        can refute them.
 
         Args:
-            source, epoch: the node that passes them on, and its epoch.
-            table: whether they are the source's whole table, and not news. A death in a table may be old, or seen from
-                the other side of a partition. It is not believed, but told to the node in question, which is then
+            source, epoch: The node that forwarded the updates, and its epoch.
+            table: Whether the updates are the sender's whole table. A failure in a table may be outdated, or come from
+                the other side of a partition. It is therefore not accepted. Instead, the affected node is informed and
                 probed.
         """
         by_name = self.members.by_name
@@ -115,7 +114,7 @@ class MemberStates:
         if self._met is None and source != self.name:
             self._met = now
         for word in words:
-            # Step 1: leave out what is not new. A word of the same rank is new only if it names further accusers.
+            # Step 1: skip known updates. An update of equal rank is new only if it names further accusers.
             member = by_name.get(word.node)
             if member is not None:
                 held = member.word
@@ -125,16 +124,16 @@ class MemberStates:
                     suspicion = member.suspicion
                     if suspicion is None or suspicion.accusers.issuperset(word.by):
                         continue
-            # Step 2: words about this node, whoever passes them on.
+            # Step 2: handle updates about this node, from any sender.
             elif word.node == self.name:
                 self._hear_of_myself(word, now)
                 if self.over:
                     return
                 continue
-            # Step 3: leave out what the source may not say.
+            # Step 3: skip updates that the sender is not trusted with.
             if not trusted and (word.state is not State.ALIVE or (stranger and word.node != source)):
                 continue
-            # Step 4: believe it, or find out.
+            # Step 4: accept the update, or verify it with a probe.
             if member is None:
                 self._meet(word, now, news=not (table and self._is_new(now)))
             elif word.state is State.ALIVE:
@@ -152,12 +151,12 @@ class MemberStates:
                 self._look_into(member, word)
 
     def _is_believed(self, member: MemberRecord, source: str) -> bool:
-        """Whether enough nodes have said that it is suspected or dead."""
+        """Count `source` as a witness, and return whether enough nodes have reported the member suspected or dead."""
         member.voices.add(source)
         return len(member.voices) >= min(self._config.voices, self.size - 1)
 
     def _is_new(self, now: float) -> bool:
-        """Whether this node has only just joined. The words that it gets then are no news to others."""
+        """Return whether this node has just joined. Other nodes already know the updates that it receives then."""
         return self._met is None or now - self._met < self._config.join_s
 
     def _meet(self, word: Word, now: float, *, news: bool) -> None:
@@ -189,7 +188,7 @@ class MemberStates:
 
     def _suspect(self, member: MemberRecord, word: Word, now: float) -> None:
         if member.dead or member.word.epoch != word.epoch:
-            return  # its own word, which makes that possible, will come
+            return  # The node must announce itself before it can be suspected.
         by_name = self.members.by_name
         accusers = [
             name
@@ -221,7 +220,7 @@ class MemberStates:
     def accuse(self, member: MemberRecord, now: float) -> None:
         """Accuses a member that did not answer this node."""
         word, farewell = member.word, member.farewell
-        # It was said to have left, and its silence confirms that: no time to refute is needed.
+        # The member was reported to have left, and its silence confirms that. It needs no time to refute.
         if self._is_believed(member, self.name) and farewell is not None and farewell.epoch == word.epoch:
             self._die(member, farewell, now, "it is said to have left, and does not answer")
             return
@@ -274,7 +273,7 @@ class MemberStates:
         self.news.put(member.word)
         return True
 
-    # -- the time that suspects have -------------------------------------------------------------------------------
+    # -- suspicion timeouts ----------------------------------------------------------------------------------------
 
     def next_expiry(self) -> float:
         """When the next suspicion ends, or infinity."""
@@ -289,7 +288,7 @@ class MemberStates:
         return inf
 
     def expire(self, now: float) -> None:
-        """Declares suspected members failed that have not refuted in time."""
+        """Declare suspected members failed if they have not refuted in time."""
         while self.next_expiry() <= now:
             _, _, member, suspicion = heapq.heappop(self._expiries)
             word = member.word
@@ -317,7 +316,7 @@ class MemberStates:
     def _expect(self, member: MemberRecord, suspicion: Suspicion) -> None:
         heapq.heappush(self._expiries, (suspicion.deadline, next(self._numbers), member, suspicion))
 
-    # -- myself ----------------------------------------------------------------------------------------------------
+    # -- this node -------------------------------------------------------------------------------------------------
 
     def describe(self, agents: tuple[AgentEntry, ...]) -> None:
         """Updates the agents that this node hosts."""
@@ -325,7 +324,7 @@ class MemberStates:
             self._speak(self.own.life, self.own.incarnation + 1, agents)
 
     def leave(self) -> Word:
-        """This node's last description of itself."""
+        """Become silent, and return the update that announces this node's departure."""
         own, self.over = self.own, True
         return Word(
             state=State.LEFT, node=own.node, epoch=own.epoch, life=own.life, incarnation=own.incarnation, by=(own.node,)
@@ -338,14 +337,14 @@ class MemberStates:
         elif word.state is not State.ALIVE and word.rank > own.rank:
             self._speak(max(word.life, own.life), word.incarnation + 1, own.agents)
             self.awareness.apply(1)
-        elif word.rank > own.rank:  # a word of my own that I have not said
+        elif word.rank > own.rank:  # An update about this node that this node never sent.
             self._speak(word.life, word.incarnation + 1, own.agents)
 
     def _hear_of_another_life(self, word: Word, now: float) -> None:
         if word.life < self.own.life:
             return
         if self._is_new(now) or word.state >= State.FAILED:
-            # An earlier life whose clock was ahead of ours: the one that begins is the later one.
+            # An earlier lifetime had a clock that was ahead. The lifetime that is starting takes precedence.
             self._speak(word.life + 1, 0, self.own.agents)
             return
         self.over = True
@@ -363,10 +362,10 @@ class MemberStates:
         )
         self.news.put(self.own)
 
-    # -- telling ---------------------------------------------------------------------------------------------------
+    # -- effects ---------------------------------------------------------------------------------------------------
 
     def send(self, to: str, kind: PacketKind, sequence: int, target: str = "", words: tuple[Word, ...] = ()) -> None:
-        """A packet of this node's."""
+        """Queue a packet from this node."""
         self.out.append(Send(to, Packet(kind, self.name, self.own.epoch, sequence, target, words)))
 
     def _tell(self, node: str, word: Word) -> None:

@@ -1,4 +1,4 @@
-"""The table of members: living ones, dead ones that are remembered, and the last words of forgotten ones."""
+"""The member table: live nodes, dead nodes, and tombstones of forgotten nodes."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ if TYPE_CHECKING:
     from random import Random
 
 MAX_BURIED = 16_384
-"""Forgotten members whose last word is kept, so that an older word does not bring them back."""
+"""The maximum number of tombstones. A tombstone stops an older update from reviving a forgotten member."""
 
 
 class MemberRecord:
-    """One other node, by this node's belief.
+    """This node's record of another node.
 
     Attributes:
-        name: its name.
-        word: the believed word about it.
-        alive: its last description of itself, with its agents; None if none was heard.
-        suspicion: runs while it is suspected.
-        voices: the nodes that have reported it suspected or dead since it was last believed well.
-        farewell: the word that it has left, from too few nodes to be believed.
+        name: The node's name.
+        word: The latest accepted update about the node.
+        alive: The node's latest announcement with its agents, or None if none was received.
+        suspicion: The running suspicion, if the node is suspected.
+        voices: The nodes that have reported it suspected or dead since it was last considered alive.
+        farewell: An update that the node has left, which too few nodes have reported to be accepted.
     """
 
     __slots__ = ("alive", "farewell", "name", "suspicion", "voices", "word")
@@ -41,27 +41,26 @@ class MemberRecord:
 
     @property
     def dead(self) -> bool:
-        """Whether it has failed or left."""
+        """Whether the node has failed or left."""
         return self.word.state >= State.FAILED
 
     @property
     def agents(self) -> tuple[AgentEntry, ...]:
-        """The agents that it hosts, as far as they are known."""
+        """The agents that the node is known to host."""
         return self.alive.agents if self.alive is not None else ()
 
 
 class MemberTable:
-    """All other nodes.
+    """The records of all other nodes.
 
     Args:
-        rng: source of random numbers.
-        reclaim_s: seconds for which the dead are kept.
+        reclaim_s: Seconds for which the records of dead nodes are kept.
 
     Attributes:
-        by_name: all that are remembered in full, dead and alive.
-        living: those believed alive, suspected ones among them.
-        failed: those that have failed and are remembered.
-        suspected: the living that are suspected.
+        by_name: All records, of dead and live nodes.
+        living: The nodes considered alive, including suspected nodes.
+        failed: The failed nodes that still have a record.
+        suspected: The live nodes that are suspected.
     """
 
     __slots__ = ("_buried", "_dead", "_reclaim_s", "by_name", "failed", "living", "suspected")
@@ -82,7 +81,7 @@ class MemberTable:
         return iter(self.by_name.values())
 
     def add(self, word: Word, now: float) -> MemberRecord:
-        """A name that was not in the table, with its first word."""
+        """Create the record of a new node from its first update."""
         member = self.by_name[word.node] = MemberRecord(word)
         if word.state is State.ALIVE:
             self.living.add(member.name)
@@ -91,7 +90,7 @@ class MemberTable:
         return member
 
     def believe(self, member: MemberRecord, word: Word, now: float) -> None:
-        """Replaces the believed word about a member."""
+        """Accept an update about a member."""
         member.word = word
         if word.state is State.ALIVE:
             member.alive = word
@@ -114,20 +113,20 @@ class MemberTable:
             self.failed.discard(member.name)
 
     def buried(self, node: str) -> Word | None:
-        """The last word about a forgotten node."""
+        """Return the tombstone of a forgotten node, which is the last update about it."""
         return self._buried.get(node)
 
     def claim(self, node: str) -> Word | None:
-        """The believed word about a node, forgotten or not."""
+        """Return the latest accepted update about a node, from its record or its tombstone."""
         member = self.by_name.get(node)
         return self._buried.get(node) if member is None else member.word
 
     def reclaim(self, now: float) -> None:
-        """Forgets members that have been dead for long enough, except for their last word."""
+        """Replace the records of nodes that have been dead for long enough with tombstones."""
         while self._dead and self._dead[0][0] <= now - self._reclaim_s:
             _, member, word = self._dead.popleft()
             if member.word is not word or self.by_name.get(member.name) is not member:
-                continue  # it came back, or died again
+                continue  # The node came back, or died again later.
             del self.by_name[member.name]
             self.failed.discard(member.name)
             self._buried[member.name] = word

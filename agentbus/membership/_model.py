@@ -1,8 +1,9 @@
-"""Members, the words about them, and the machine's events and effects: frozen values.
+"""The immutable values of membership: updates, packets, and the events and effects of the state machine.
 
-A *word* is a statement about one node. All words about one name have a total order, their **rank**: (lifetime,
-incarnation, state). The word with the highest rank is true, so words may arrive late, twice, or in any order. A
-lifetime is numbered by the node's epoch, or by a higher number if the clock was set back (see `Word.life`).
+An update (`Word`) is a statement about one node. All updates about one name are totally ordered by their **rank**,
+which is the tuple (lifetime, incarnation, state). The update with the highest rank wins, so updates may arrive late,
+twice or in any order. A lifetime is numbered by the node's epoch, or by a higher number if the clock was set back (see
+`Word.life`).
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 OVERHEAD = 48
-"""Bytes that a word takes on the wire beside its texts, at most."""
+"""The maximum wire size of an update in bytes, excluding its strings."""
 
 
 class State(IntEnum):
@@ -30,9 +31,9 @@ class AgentEntry:
     """An agent, as its node describes it.
 
     Attributes:
-        name: the agent's.
-        answers: full names of the request types that it answers.
-        tags: further properties.
+        name: The agent's name.
+        answers: The full names of the request types that the agent answers.
+        tags: Further properties.
     """
 
     name: str
@@ -41,27 +42,27 @@ class AgentEntry:
 
     @property
     def size(self) -> int:
-        """Bytes on the wire, roughly and at most."""
+        """An upper estimate of the wire size in bytes."""
         texts = (self.name, *self.answers, *self.tags, *self.tags.values())
         return 4 + sum(3 + len(text.encode()) for text in texts)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Word:
-    """A statement about one node (SWIM's Alive, Suspect and Confirm messages).
+    """A membership update about one node (the Alive, Suspect and Confirm messages of SWIM).
 
     Attributes:
-        state: the node's state.
-        node: its name.
-        epoch: the epoch of the node's lifetime that is meant.
-        life: the number of that lifetime among those of the name. A node begins with its epoch. If it finds that an
-            earlier lifetime had a higher number, because the clock was set back, it takes the next one.
-        incarnation: the number of the node's last description of itself. Only the node itself raises it, to refute a
-            suspicion, or when its agents change.
-        by: the nodes that accuse it, for `SUSPECT` and `FAILED`, ordered.
-        agents: the agents that it hosts, for `ALIVE`.
-        rank: the order of all words about this name.
-        size: bytes on the wire, roughly and at most.
+        state: The node's state.
+        node: The node's name.
+        epoch: The epoch of the lifetime that the update is about.
+        life: The number that orders the lifetimes of this name. It starts as the epoch. If an earlier lifetime had a
+            higher number because the clock was set back, the node takes the next number.
+        incarnation: The number of the node's latest announcement. Only the node itself raises it, to refute a suspicion
+            or when its agents change.
+        by: The sorted names of the accusers, for `SUSPECT` and `FAILED`.
+        agents: The agents that the node hosts, for `ALIVE`.
+        rank: The key that orders all updates about this name.
+        size: An upper estimate of the wire size in bytes.
     """
 
     state: State
@@ -94,21 +95,21 @@ class PacketKind(IntEnum):
     TELL = 7
     """Push-pull: the sender's whole table."""
     ECHO = 8
-    """To the sender itself, by way of the broker, to check its own connection."""
+    """A packet that a node sends to itself through the broker, to check its own connection."""
     JOIN = 9
-    """To everybody: the sender has joined; with sequence 1 it has no table yet."""
+    """A broadcast that the sender has joined. Sequence number 1 means that it has no table yet."""
 
 
 class Packet(NamedTuple):
-    """One message between two nodes. A named tuple, as one is made for each message.
+    """One message between two nodes. It is a named tuple because one is created for every message.
 
     Attributes:
-        kind: its purpose.
-        source: the sender's name.
-        epoch: the sender's epoch.
-        sequence: the number of the ping, given by the node that waits for the answer.
-        target: in a ping request, the node to ping; in an ack and a nack, the node that was pinged.
-        words: news that travels with it.
+        kind: The purpose of the packet.
+        source: The sender's name.
+        epoch: The sender's epoch.
+        sequence: The number of the ping, assigned by the node that waits for the ack.
+        target: The node to ping in a ping request, or the node that was pinged in an ack or a nack.
+        words: The piggybacked updates.
     """
 
     kind: PacketKind
@@ -120,20 +121,20 @@ class Packet(NamedTuple):
 
 
 class ChangeKind(Enum):
-    """A change of a node, by this node's belief."""
+    """A change in this node's view of another node."""
 
     JOINED = "joined"
     SUSPECTED = "suspected"
     REFUTED = "refuted"
-    """It was suspected, and has spoken."""
+    """The node was suspected, and has refuted the suspicion."""
     FAILED = "failed"
     LEFT = "left"
     REJOINED = "rejoined"
-    """It is back after it had failed or left, or it has restarted unseen."""
+    """The node is back after it failed or left, or it has restarted unnoticed."""
     CHANGED = "changed"
-    """It hosts other agents."""
+    """The node's agents have changed."""
     SUPERSEDED = "superseded"
-    """This node itself: another node that started later has its name, so this one is silent now."""
+    """A node that started later has taken this node's name, so this node is now silent."""
 
 
 class Send(NamedTuple):
@@ -150,13 +151,13 @@ class Broadcast(NamedTuple):
 
 
 class Notify(NamedTuple):
-    """Effect: tell the application that a node has changed.
+    """Effect: notify the application that a node has changed.
 
     Attributes:
-        kind: the change.
-        word: the believed word about it.
-        agents: the agents that it hosts, as far as they are known.
-        reason: why, for people.
+        kind: The change.
+        word: The latest accepted update about the node.
+        agents: The agents that the node is known to host.
+        reason: A readable explanation.
     """
 
     kind: ChangeKind

@@ -1,4 +1,4 @@
-"""Members to choose from, in O(1): each once before any twice, shuffled (SWIM, section 4.3), or at random."""
+"""Choose members in O(1), either in shuffled round-robin order (SWIM, section 4.3) or at random."""
 
 from __future__ import annotations
 
@@ -10,11 +10,7 @@ if TYPE_CHECKING:
 
 
 class ProbeOrder:
-    """A set of names, drawn from.
-
-    Args:
-        rng: source of random numbers.
-    """
+    """A set of node names that supports round-robin and random selection."""
 
     __slots__ = ("_names", "_next", "_places", "_rng")
 
@@ -22,7 +18,7 @@ class ProbeOrder:
         self._rng = rng
         self._names: list[str] = []
         self._places: dict[str, int] = {}
-        self._next = 0  # names before it have had their turn
+        self._next = 0  # The names before this index have had their turn.
 
     def __len__(self) -> int:
         return len(self._names)
@@ -34,7 +30,7 @@ class ProbeOrder:
         return name in self._places
 
     def add(self, name: str) -> None:
-        """Takes a name in, at a random place among those whose turn is still to come."""
+        """Insert a name at a random position among the names that have not had their turn."""
         if name in self._places:
             return
         self._places[name] = len(self._names)
@@ -42,7 +38,7 @@ class ProbeOrder:
         self._swap(self._next + int(self._rng.random() * (len(self._names) - self._next)), len(self._names) - 1)
 
     def discard(self, name: str) -> None:
-        """Takes a name out. The others keep or lose their turn as before."""
+        """Remove a name, without changing which other names have had their turn."""
         place = self._places.get(name)
         if place is None:
             return
@@ -55,7 +51,7 @@ class ProbeOrder:
         del self._places[name]
 
     def turn(self) -> str | None:
-        """The next in turn; after the last a new round, shuffled anew. None when nobody is there."""
+        """Return the next name, or None if the set is empty. The order is shuffled after each pass."""
         names = self._names
         if self._next >= len(names):
             if not names:
@@ -67,12 +63,12 @@ class ProbeOrder:
         return names[self._next - 1]
 
     def pick(self) -> str | None:
-        """One at random. None when nobody is there."""
+        """Return a random name, or None if the set is empty."""
         names = self._names
         return names[int(self._rng.random() * len(names))] if names else None
 
     def sample(self, count: int, but: Collection[str] = ()) -> list[str]:
-        """So many distinct names at random, or all there are, without those in `but`."""
+        """Return up to `count` distinct random names that are not in `but`."""
         names, random = self._names, self._rng.random
         size = len(names)
         if size <= count + len(but):

@@ -1,5 +1,4 @@
-"""Probes other nodes, one at a time, first directly, then by way of others (SWIM, section 3.1), with Lifeguard's
-nacks."""
+"""Direct and indirect probes of other nodes (SWIM, section 3.1), with the nacks of Lifeguard."""
 
 from __future__ import annotations
 
@@ -12,13 +11,14 @@ from ._member_table import MemberRecord
 from ._model import PacketKind, State
 
 MAX_RELAYS = 1_024
-"""Pings for others that may run at once; further requests are ignored."""
+"""The maximum number of concurrent pings on behalf of other nodes. Further requests are ignored."""
 
 
 class Probe:
     """A running probe.
 
-    `stage`: it waits for the target; then it has asked others to ping it; or it was answered.
+    Its `stage` is ``waiting`` during the direct ping, ``asked`` during the indirect pings, and ``answered`` after an
+    ack.
     """
 
     __slots__ = ("asked", "began", "ends", "nacks", "sequence", "stage", "target")
@@ -34,15 +34,10 @@ class Probe:
 
 
 class Prober:
-    """One node's probes.
-
-    Args:
-        beliefs: the node's beliefs.
-        config: the settings.
-        now: the time.
+    """Probes one other node per period, first directly and then through intermediaries.
 
     Attributes:
-        at: when the next step is due.
+        at: The time at which `step` must be called next.
     """
 
     def __init__(self, beliefs: MemberStates, config: MembershipConfig, now: float) -> None:
@@ -55,24 +50,24 @@ class Prober:
         self._echo: tuple[int, float] = (0, -inf)
 
     def next_sequence(self) -> int:
-        """A number that no ping of this node had."""
+        """Return a new sequence number for a ping."""
         self._sequence += 1
         return self._sequence
 
     def restart(self, at: float) -> None:
-        """Forgets the running probe, which proves nothing."""
+        """Discard the running probe without a verdict, and start the next probe at time `at`."""
         self._probe = None
         self.at = at
 
     @property
     def allowed_s(self) -> float:
-        """Two rounds: something was answered within that, unless the own link is not well."""
+        """The duration of two periods. If nothing is answered for longer, this node's own connection is in doubt."""
         return 2.0 * self._config.period_s * self._beliefs.awareness.factor
 
     # -- steps -----------------------------------------------------------------------------------------------------
 
     def step(self, now: float) -> None:
-        """Does what is due: begins a probe, asks others, or gives up."""
+        """Run the step that is due: start a probe, ask intermediaries, or give up."""
         probe = self._probe
         if probe is not None and probe.stage == "waiting":
             self._ask_others(probe, now)
@@ -107,14 +102,14 @@ class Prober:
         return None if chosen is None else members.by_name[chosen]
 
     def ping(self, target: MemberRecord, sequence: int) -> None:
-        """Pings; one that is suspected is told so (Lifeguard's buddy system)."""
+        """Ping a node, and inform it if it is suspected (the buddy system of Lifeguard)."""
         words = self._beliefs.take_news()
         if self._config.buddy and target.word.state is not State.ALIVE and target.word not in words:
             words = (target.word, *words)
         self._beliefs.send(target.name, PacketKind.PING, sequence, target.name, words)
 
     def _ping_a_failed_one(self) -> None:
-        """It may be alive on the other side of a partition that has healed; then it refutes."""
+        """Ping a random failed node. If it was only behind a partition that has healed, it refutes the failure."""
         members = self._beliefs.members
         name = members.failed.pick()
         if name is not None:
@@ -128,7 +123,7 @@ class Prober:
             self.send_echo(now)
         members, suspicion = self._beliefs.members, probe.target.suspicion
         if self._config.confirm and suspicion is not None and suspicion.settled:
-            return  # enough have found the same: one voice more is not worth its packets
+            return  # The suspicion has enough confirmations, so indirect pings would be wasted.
         probe.asked = members.living.sample(self._config.indirect, but={probe.target.name, *members.suspected})
         for other in probe.asked:
             self._beliefs.send(other, PacketKind.PING_REQUEST, probe.sequence, probe.target.name)
@@ -136,8 +131,8 @@ class Prober:
     def _give_up(self, probe: Probe, now: float) -> None:
         beliefs, config = self._beliefs, self._config
         if probe.target.word.state is not State.ALIVE:
-            pass  # others have found the same: it is not me
-        elif config.nacks and probe.asked:  # of a helper that is suspected itself by now nothing is expected
+            pass  # Other nodes have failed to reach the target too, so this node is not at fault.
+        elif config.nacks and probe.asked:  # No nack is expected from an intermediary that is now suspected itself.
             beliefs.awareness.apply(len(set(probe.asked) - probe.nacks - beliefs.members.suspected))
         else:
             beliefs.awareness.apply(1)
@@ -149,19 +144,19 @@ class Prober:
     # -- answers ---------------------------------------------------------------------------------------------------
 
     def hear_ack(self, source: str, epoch: int, sequence: int, target: str, now: float) -> None:
-        """The target, or the node that pinged it in this one's place, has answered."""
+        """Handle an ack from the target or from an intermediary."""
         probe = self._probe
         if probe is None or probe.sequence != sequence or target != probe.target.name or probe.stage == "answered":
             return
         if source == target and epoch != probe.target.word.epoch:
-            return  # another life of that name
+            return  # The ack comes from another lifetime of that node.
         self._answered(probe.began, now)
         self._beliefs.awareness.apply(-1)
         probe.stage = "answered"
         self.at = probe.ends
 
     def hear_nack(self, source: str, sequence: int) -> None:
-        """A node that was asked to ping is alive, and had no answer."""
+        """Record that an intermediary is alive, but received no ack."""
         probe = self._probe
         if probe is not None and probe.sequence == sequence and source in probe.asked:
             probe.nacks.add(source)
@@ -174,7 +169,7 @@ class Prober:
             self._beliefs.send(self._beliefs.name, PacketKind.ECHO, sequence + 1)
 
     def hear_echo(self, sequence: int, now: float) -> None:
-        """The echo has arrived, so the node's own connection works."""
+        """Record that the echo has arrived, which proves that this node's connection works."""
         if sequence == self._echo[0]:
             self._answered(self._echo[1], now)
 
@@ -183,18 +178,14 @@ class Prober:
 
 
 class IndirectProbes:
-    """The pings that this node makes for others.
-
-    Args:
-        beliefs, probing: of the node.
-        config: the settings.
-    """
+    """Pings targets on behalf of other nodes, and relays the acks or sends nacks."""
 
     def __init__(self, beliefs: MemberStates, probing: Prober, config: MembershipConfig) -> None:
         self._beliefs = beliefs
         self._probing = probing
         self._config = config
-        self._waiting: dict[int, tuple[str, int, str]] = {}  # by our number: the asker, its number, the target
+        # The requester, its sequence number and the target, by our sequence number.
+        self._waiting: dict[int, tuple[str, int, str]] = {}
         self._nacks: deque[tuple[float, int]] = deque()
         self._ends: deque[tuple[float, int]] = deque()
 
@@ -206,13 +197,13 @@ class IndirectProbes:
         return self._ends[0][0] if self._ends else inf
 
     def clear(self) -> None:
-        """Forgets them all."""
+        """Forget all pending requests."""
         self._waiting.clear()
         self._nacks.clear()
         self._ends.clear()
 
     def ask(self, source: str, sequence: int, target: str, now: float) -> None:
-        """Pings a target for a node that had no answer from it."""
+        """Ping a target on behalf of a node that received no ack from it."""
         member = self._beliefs.members.by_name.get(target)
         if member is None or len(self._waiting) >= MAX_RELAYS:
             return
@@ -225,14 +216,14 @@ class IndirectProbes:
         self._probing.ping(member, number)
 
     def hear_ack(self, source: str, sequence: int) -> None:
-        """Passes the target's answer on."""
+        """Relay the target's ack to the requester."""
         waiting = self._waiting.get(sequence)
         if waiting is not None and waiting[2] == source:
             del self._waiting[sequence]
             self._beliefs.send(waiting[0], PacketKind.ACK, waiting[1], source, self._beliefs.take_news())
 
     def step(self, now: float) -> None:
-        """Tells the other nodes that there was no answer yet, and forgets old requests."""
+        """Send the nacks that are due, and forget old requests."""
         while self._nacks and self._nacks[0][0] <= now:
             waiting = self._waiting.get(self._nacks.popleft()[1])
             if waiting is not None:

@@ -1,4 +1,4 @@
-"""The agent `Membership`: one on each node."""
+"""The `Membership` agent, which drives the SWIM state machine on one node, and its view of the peers."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from ._member_table import MemberRecord
 from ._model import AgentEntry, Broadcast, ChangeKind, Describe, Effect, Leave, Link, Notify, Packet, Send, Word
 
 PATIENCE_S = 0.1
-"""The longest wait of a tick, and so the longest time that the agent needs to stop."""
+"""The longest wait in one tick, which also bounds the time that the agent needs to stop."""
 LOOK_S = 0.5
-"""Seconds between two looks at the agents that this node hosts."""
+"""Seconds between two checks of which agents this node hosts."""
 FRAME_BYTES = 1_024
 """Bytes of the broker's largest message that are kept free for the frame."""
 
@@ -49,15 +49,16 @@ _KINDS: dict[ChangeKind, PeerEventKind] = {
 
 
 class Membership(Agent):
-    """Tells its node which nodes and agents are alive, by `ctx.peers` and by events.
+    """Detects which nodes and agents are alive, and reports them through `ctx.peers` and events.
 
-    To the topic of its own node it publishes a `PeerEvent` for each change, and a `Fault` of kind ``"failed"`` for a
-    node that has failed; another one with ``recovered`` if the node is back without a restart. If this process was
-    taken for dead and started again elsewhere, the `Fault` is about its own node, and this agent is silent from then
-    on. After a failure of its own it continues, and keeps what it knows.
+    The agent publishes a `PeerEvent` for each change on the topic of its own node. For a failed node it also publishes
+    a `Fault` of kind ``"failed"``, and another with ``recovered`` set if that node returns without a restart.
+
+    If this node was considered dead and was started again elsewhere, the `Fault` is about this node itself, and the
+    agent stays silent from then on. After an error, the agent resumes and keeps its state.
 
     Args:
-        config: the settings; all nodes of a realm should have the same. By default `lan()`.
+        config: The settings, which should be equal on all nodes of a realm. The default is `lan()`.
     """
 
     version = "1.0.0"
@@ -69,26 +70,26 @@ class Membership(Agent):
         self._view: MembershipView | None = None
         self._ctx: Context | None = None
         self._sooner = asyncio.Event()
-        self._failed: dict[str, int] = {}  # the life in which a node has failed, until it is back
+        self._failed: dict[str, int] = {}  # The epoch in which each node failed, until the node returns.
         self._look_at = 0.0
 
     def peer_view(self, local: PeerView) -> PeerView:
-        """The agents of all nodes believed alive. The node calls it."""
+        """Return a view of the agents of all live nodes. The hosting node calls this method."""
         self._view = MembershipView(local)
         return self._view
 
     @property
     def machine(self) -> Swim:
-        """The protocol's state. Raises `NotConnected` before the agent has started."""
+        """The protocol's state machine. Raises `NotConnected` before the agent has started."""
         if self._swim is None:
             raise NotConnected("membership has not started: ask it when its node runs")
         return self._swim
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     @on_start
     async def wake(self, ctx: Context) -> None:
-        """Creates the state machine. It sends nothing before the first tick, when this agent can be heard."""
+        """Create the state machine. Nothing is sent before the first tick, when the agent can receive replies."""
         self._ctx = ctx
         room = ctx.transport.max_payload - FRAME_BYTES
         packet_bytes = min(self.config.packet_bytes, room)
@@ -104,7 +105,7 @@ class Membership(Agent):
 
     @every(0.001, immediately=True)
     async def act(self, ctx: Context) -> None:
-        """Waits until something is due, and does it."""
+        """Wait until the next timer is due, and run it."""
         swim = self.machine
         if not swim.started:
             self._describe(ctx.now())
@@ -126,20 +127,20 @@ class Membership(Agent):
 
     @on_stop
     async def leave(self, ctx: Context) -> None:
-        """Tells others that this node leaves."""
+        """Notify other nodes that this node is leaving."""
         if self._swim is not None:
             await self._carry_out(self._swim.handle(Leave(), ctx.now()), ctx)
 
-    # -- hearing ---------------------------------------------------------------------------------------------------
+    # -- receiving -------------------------------------------------------------------------------------------------
 
     @on(Gossip, topic="{node}", mailbox=8_192, overflow="drop_oldest")
     async def hear(self, message: Gossip, ctx: Context) -> None:
-        """Takes a packet for this node."""
+        """Handle a packet for this node."""
         await self._hear(decode(message), ctx)
 
     @on(Join, topic="join", mailbox=8_192, overflow="drop_oldest")
     async def hear_join(self, message: Join, ctx: Context) -> None:
-        """Takes another node's join."""
+        """Handle the join of another node."""
         await self._hear(decode_join(message), ctx)
 
     async def _hear(self, packet: Packet | None, ctx: Context) -> None:
@@ -158,17 +159,17 @@ class Membership(Agent):
         if effects:
             await self._carry_out(effects, ctx)
 
-    @rpc(MembersRequest, MembersReply, unsigned="allow")  # agentbus members asks in plain protobuf
+    @rpc(MembersRequest, MembersReply, unsigned="allow")  # `agentbus members` sends plain protobuf.
     async def tell_members(self, request: MembersRequest, ctx: Context) -> MembersReply:
         """Answers with this node's table of members."""
         beliefs = self.machine.beliefs
         words = [beliefs.own, *(_with_agents(member.word, member.agents) for member in beliefs.members)]
         return encode_members(ctx.node, beliefs.awareness.score, beliefs.freeze.frozen(ctx.now()), words)
 
-    # -- doing -----------------------------------------------------------------------------------------------------
+    # -- effects ---------------------------------------------------------------------------------------------------
 
     async def _carry_out(self, effects: list[Effect], ctx: Context) -> None:
-        speak = self._ctx or ctx  # what a packet causes is no hop further: gossip has no end
+        speak = self._ctx or ctx  # Gossip never ends, so replies must not increase the hop count.
         for effect in effects:
             try:
                 if isinstance(effect, Send):
@@ -179,7 +180,7 @@ class Membership(Agent):
                     await self._tell(effect, speak)
             except NotConnected:
                 await self._watch_link(ctx)
-            except PayloadTooLarge as error:  # somebody has told more of itself than we may pass on
+            except PayloadTooLarge as error:  # Another node's announcement is too large to forward.
                 ctx.log.warning("membership packet not sent", why=str(error))
 
     async def _watch_link(self, ctx: Context) -> None:
@@ -242,7 +243,7 @@ def _with_agents(word: Word, agents: tuple[AgentEntry, ...]) -> Word:
 
 
 class MembershipView:
-    """A `PeerView`: this node's own agents as they are now, and the others' by their nodes' last description.
+    """A `PeerView` of this node's current agents and the last announced agents of all other live nodes.
 
     Args:
         local: the view of this node's agents.
@@ -257,16 +258,18 @@ class MembershipView:
         self._alive: tuple[Peer, ...] | None = None
 
     def show(self, beliefs: MemberStates) -> None:
-        """Replaces the beliefs to show."""
+        """Set the member states that the view shows."""
         self._beliefs = beliefs
         self.changed()
 
     def changed(self) -> None:
-        """Called when the beliefs have changed."""
+        """Invalidate the cache after the member states have changed."""
         self._others = self._alive = None
 
     def alive(self) -> Sequence[Peer]:
-        """The agents of all nodes believed alive, by name and epoch; the same tuple until one of them changes."""
+        """Return the agents of all live nodes, sorted by name and epoch. The same tuple is returned until
+        they change.
+        """
         own = self.local.alive()
         if self._alive is None or own is not self._own or not isinstance(own, tuple):
             self._own, self._alive = own, tuple(sorted([*own, *self._remote()], key=_place))
@@ -293,7 +296,7 @@ class MembershipView:
 
 
 def _place(peer: Peer) -> tuple[str, int]:
-    """What peers are sorted by. Tuples are compared faster than ids."""
+    """Return the sort key of a peer. Tuples compare faster than ids."""
     return peer.id.name, peer.id.epoch
 
 

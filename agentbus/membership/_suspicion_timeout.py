@@ -1,4 +1,4 @@
-"""The time that a suspected node has to refute (Lifeguard, section IV.B: dynamic suspicion timeouts)."""
+"""The time that a suspected node has to refute (Lifeguard, section IV.B, dynamic suspicion timeouts)."""
 
 from __future__ import annotations
 
@@ -12,28 +12,26 @@ def scale(members: int) -> float:
 
 
 def retransmissions(factor: int, members: int) -> int:
-    """How often a node passes one word on: ``lambda * ceil(log10(n + 1))``."""
+    """Return how often a node forwards an update: ``lambda * ceil(log10(n + 1))``."""
     return factor * ceil(log10(members + 1))
 
 
 class Suspicion:
-    """One node under suspicion.
+    """The timeout of one suspicion.
 
-    The time shrinks from `longest_s` to `shortest_s` as nodes accuse independently::
-
-        timeout = max(min, max - (max - min) * log(C + 1) / log(K + 1))
-
-    where C counts the accusers after the first, and K is how many of them are enough.
+    The timeout shrinks from `longest_s` to `shortest_s` as further nodes confirm the suspicion: ``max(min, max - (max -
+    min) * log(C + 1) / log(K + 1))``. C is the number of accusers after the first, and K is the number of confirmations
+    that gives the minimum.
 
     Args:
-        began: when, by the machine's time.
-        shortest_s, longest_s: seconds.
-        enough: K; with 0 the shortest time holds from the start.
-        accusers: the nodes that accuse it already.
+        began: The start time of the suspicion.
+        shortest_s, longest_s: The bounds of the timeout in seconds.
+        enough: K. With 0, the minimum timeout applies from the start.
+        accusers: The initial accusers.
 
     Attributes:
-        deadline: when it is declared failed.
-        accusers: the nodes that have accused it.
+        deadline: The time at which the node is declared failed.
+        accusers: All nodes that have accused the node.
     """
 
     __slots__ = ("_enough", "_longest_s", "_shortest_s", "accusers", "began", "deadline")
@@ -54,7 +52,7 @@ class Suspicion:
         return len(self.accusers) > self._enough
 
     def confirm(self, accusers: Iterable[str]) -> bool:
-        """Adds accusers. Returns whether that was news; beyond K further ones it is not."""
+        """Add accusers, and return whether any were new. Confirmations beyond K are ignored."""
         if self.settled:
             return False
         before = len(self.accusers)
@@ -65,7 +63,7 @@ class Suspicion:
         return True
 
     def postpone(self, seconds: float) -> None:
-        """Extends the deadline by a time in which this node could not have heard a refutation."""
+        """Extend the deadline by a time in which this node could not have received a refutation."""
         self.began += seconds
         self._settle()
 

@@ -1,4 +1,4 @@
-"""What a request to the gateway asks for: its address, headers and parameters, read and checked.
+"""Parse and validate the path, headers and parameters of a gateway request.
 
 References: https://specs.ipfs.tech/http-gateways/trustless-gateway/, https://specs.ipfs.tech/http-gateways/path-gateway/
 """

@@ -1,6 +1,6 @@
-"""The envelope of DSSE: a payload as it was signed, with any number of signatures.
+"""The DSSE envelope, which holds a payload exactly as it was signed, with any number of signatures.
 
-What is signed is the payload's bytes together with its type. No reader has to write JSON in the same way again.
+A signature covers the bytes of the payload and its type, so readers need no canonical JSON encoding.
 
 Reference: https://github.com/secure-systems-lab/dsse (protocol.md and envelope.md);
 https://github.com/in-toto/attestation (spec/v1/envelope.md)

@@ -1,8 +1,8 @@
-"""The store: blocks on this machine's disk, shared by all processes of a user.
+"""The block store on the local disk, which all processes of a user share. `BlockStore` is its interface.
 
-`segments` are the files with the blocks' bytes, `index` says where each block is, `trees` which content it belongs to.
-`batches` and `writing` make durable what is added, `collecting` removes what nobody keeps. `_leases` says what
-is in use, `_verification` and `_recovery` repair. `BlockStore` is all of it.
+`_segments` holds the bytes of blocks in append-only files. `_index` records where each block is, and `_trees` records
+which content it belongs to. `_writer` and `_write_batch` make additions durable. `_garbage_collection` and `_eviction`
+free space, and `_leases` protects what is in use. `_verification` and `_recovery` repair a store.
 """
 
 from __future__ import annotations

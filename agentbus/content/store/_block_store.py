@@ -1,4 +1,4 @@
-"""The face of the store."""
+"""`BlockStore`, the interface to the segments, the index, the leases and the garbage collector of a store."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from ._verification import Verification, state_warnings, verify
 from ._writer import StoreParts, StoreWriter
 
 SMALLEST, LARGEST = 1 << 20, 256 << 20
-"""Bytes of a segment, which otherwise has a sixteenth of the limit."""
+"""The bounds of a segment's size in bytes. Between them, a segment has a sixteenth of the store's limit."""
 ATTEMPTS = 8
-"""How often a block is looked for again that a collection moves."""
+"""How often to look up a block again while garbage collection moves it."""
 MARGIN = 32
-"""A full store makes room for at least this part of its limit, so that not every block has to remove something."""
+"""A full store frees at least one part in this many of its limit, so that not every write needs an eviction."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """Bytes: the limit, what is on the disk, and how much of that is pinned."""
+    """The limit of a store, its size on disk, and the pinned part of that size, all in bytes."""
 
     limit: int
     used: int
@@ -44,23 +44,24 @@ class Usage:
 
 
 class BlockStore:
-    """A store in a folder, which is made if it is missing. Any number of threads and processes may use it at once. All
-    methods block: call them in a thread. A forked process opens the store again, because an inherited object raises
-    `Closed`.
+    """A content-addressed block store in a folder, which is created if it is missing.
+
+    Any number of threads and processes may use a store concurrently. All methods block, so call them in a thread. A
+    forked process must open the store again, because an inherited object raises `Closed`.
 
     Args:
-        folder: nothing else may be in it.
-        limit: the most bytes it may have on the disk. Processes that write at the same time may exceed it by what each
-            has not committed.
-        clock: seconds since 1970.
+        folder: A folder that is used for nothing else.
+        limit: The maximum size on disk in bytes. Concurrent processes may exceed it by their uncommitted writes.
+        clock: Returns the seconds since 1970.
 
     Attributes:
-        id: of the store, the same for all who open it. A copy of the folder has another id.
-        read_only: whether it is on a read-only mount, or this user may only read it. Changes raise `ContentFailed`.
+        id: The id of the store, which is the same in all processes. A copy of the folder has another id.
+        read_only: Whether the store is on a read-only mount, or this user may only read it. Changes then raise
+            `ContentFailed`.
 
     Raises:
-        ContentFailed: it has the format of another version, another machine has it open, or it can't be used.
-        ContentStoreFull: no room on the disk.
+        ContentFailed: The store has the format of another version, is open on another machine, or is unusable.
+        ContentStoreFull: The disk is full.
     """
 
     def __init__(self, folder: Path, *, limit: int, clock: Callable[[], float] = time.time) -> None:
@@ -107,7 +108,7 @@ class BlockStore:
         return int(self._clock() * 1_000_000)
 
     def close(self) -> None:
-        """Commits, and closes all files. Spans that are still referred to can be read on."""
+        """Commit, and close all files. Spans that are still referenced stay readable."""
         if self._index.inherited:  # what is uncommitted belongs to the parent
             return
         try:
@@ -118,31 +119,31 @@ class BlockStore:
             self._leases.close()
 
     def warnings(self) -> list[str]:
-        """What the user should know about the state of this store, as sentences."""
+        """Return warnings for the user about the state of this store."""
         with failing(self.folder):
             return state_warnings(self.folder, self._index, self._segments, self._network)
 
     # -- adding ----------------------------------------------------------------------------------------------------
 
     def begin(self, tree: Tree) -> int:
-        """Begins a tree, and returns its id. If there is an unfinished one of the same root, realm and terms, that is
-        taken up again with the blocks it has."""
+        """Start a tree, and return its id. An unfinished tree with the same root, realm and terms is resumed."""
         self._check_writable()
         return self._writer.begin(tree)
 
     def abandon(self, tree: int) -> None:
-        """Commits, and stops writing an unfinished tree. `begin` can take it up again until a collection removes it."""
+        """Commit, and stop writing an unfinished tree. `begin` can resume it until it is garbage collected."""
         try:
             self.commit()
         finally:
             self._leases.abandon(tree)
 
     def write(self, tree: int, cid: Cid, data: Buffer) -> None:
-        """Adds a block to a tree; it is on the disk after `commit`. A block that is there is written again only if it
-        is damaged. The caller has checked that `data` matches `cid`.
+        """Add a block to a tree. The block is durable after `commit`.
+
+        An existing block is written again only if it is damaged. The caller must have verified `data` against `cid`.
 
         Raises:
-            ContentStoreFull: there is no room, even without everything that is not pinned; or the disk is full.
+            ContentStoreFull: The block does not fit even after evicting all unpinned content, or the disk is full.
         """
         self._check_writable()
         size = memoryview(data).nbytes
@@ -165,7 +166,7 @@ class BlockStore:
             return False
 
     def keep(self, tree: int, cids: Sequence[Cid]) -> list[bool]:
-        """Adds to a tree those blocks that the store has already. Returns for each whether it has it."""
+        """Add blocks that are already in the store to a tree. Return for each block whether it was present."""
         return [self._writer.add(tree, cid.digest, None) for cid in cids]
 
     def sync(self) -> None:
@@ -174,29 +175,31 @@ class BlockStore:
             self._writer.sync()
 
     def commit(self) -> None:
-        """Returns when everything that was written before, by any thread, is on the disk and seen by other processes.
-        Those who wait at the same time share one sync.
+        """Wait until all earlier writes of all threads are durable and visible to other processes.
+
+        Concurrent callers share one sync.
 
         Raises:
-            ContentStoreFull: no room on the disk. All is kept, and the next call tries again.
-            ContentFailed: the disk failed. The trees that were written have to be begun anew.
+            ContentStoreFull: The disk is full. Nothing is lost, and the next call tries again.
+            ContentFailed: The disk failed. The trees that were being written must be started again.
         """
         if not self.read_only:
             self._check_writable()
             self._writer.commit()
 
     def finish(self, tree: int, root: Cid, size: int, *, origin: bytes = b"", wait: bool = True) -> None:
-        """Marks a tree as complete, and commits; with `wait=False` the next commit does both. It replaces another one
-        of the same root, realm and terms, and is pinned if that was. `origin`: see `Tree`.
+        """Mark a tree as complete, and commit. With ``wait=False``, the next commit does both.
+
+        The tree replaces any tree with the same root, realm and terms, and inherits its pin. For `origin`, see `Tree`.
 
         Raises:
-            ContentFailed: it was dropped meanwhile, or blocks of it were lost: begin it anew. And see `commit`.
+            ContentFailed: The tree was dropped or has lost blocks, and must be started again. See also `commit`.
         """
         self._check_writable()
         self._writer.finish(tree, root, size, origin, wait=wait)
 
     def drop(self, tree: int) -> None:
-        """Removes a tree, and the blocks that no other one holds."""
+        """Remove a tree, and the blocks that no other tree contains."""
         self._check_writable()
         self._reserve.lend(lambda: self._writer.drop(tree))
 
@@ -236,7 +239,9 @@ class BlockStore:
             release()
 
     def get(self, cid: Cid) -> bytes | None:
-        """A block, or None. One that was damaged on the disk is forgotten, so that it can be added again."""
+        """Return a verified block, or None. A damaged block is removed from the index, so that it can be
+        added again.
+        """
         for _ in range(ATTEMPTS):
             if (found := self._open(cid)) is None:
                 return None
@@ -256,8 +261,10 @@ class BlockStore:
                 collecting.forget(self._index, self._segments, {cid.digest: place})
 
     def span(self, cid: Cid) -> tuple[Descriptor, int, int] | None:
-        """Where a block is: a file descriptor, the offset and the length, for `os.sendfile` and the like. The
-        descriptor is an `int` that stays open as long as you refer to this object. The bytes are not verified."""
+        """Return the file descriptor, offset and length of a block, for calls such as `os.sendfile`.
+
+        The descriptor is an `int` that stays open as long as it is referenced. The bytes are not verified.
+        """
         found = self._open(cid)
         return (found[0], found[1].offset, found[1].length) if found else None
 
@@ -272,18 +279,18 @@ class BlockStore:
         return None
 
     def has(self, cids: Sequence[Cid]) -> list[bool]:
-        """For each block, whether it is there."""
+        """Return for each block whether the store has it."""
         known = set(self._index.known({cid.digest for cid in cids}))
         return [cid.digest in known or self._writer.place(cid.digest) is not None for cid in cids]
 
     # -- trees -----------------------------------------------------------------------------------------------------
 
     def trees(self, *, root: Cid | None = None, realm: str | None = None) -> Iterator[Tree]:
-        """The trees that were committed, complete or not; of a root, of a realm, or all."""
+        """Yield the committed trees, complete or not, optionally filtered by root and realm."""
         return trees.listed(self._index, root, realm)
 
     def holds(self, cid: Cid, realm: str) -> list[Tree]:
-        """The trees of a realm that have a block. Of those with equal readers, group and `public` there is one."""
+        """Return the trees of a realm that contain a block. Trees with equal permissions are represented by one."""
         return trees.holding(self._index, cid.digest, realm)
 
     def readable(self, cid: Cid, realm: str) -> list[Tree]:
@@ -304,7 +311,7 @@ class BlockStore:
         return trees.is_damaged(self._index, tree.id)
 
     def is_all_for(self, tree: Tree) -> bool:
-        """Whether whoever may read a tree may read all that is here."""
+        """Return whether the readers of a tree may read everything in the store."""
         return trees.have_terms_of(self._index, tree)
 
     def restrict(self, tree: int, readers: tuple[str, ...]) -> None:
@@ -346,7 +353,7 @@ class BlockStore:
         """The complete trees that are known to have lost blocks."""
         return trees.damaged(self._index, ())
 
-    # -- room ------------------------------------------------------------------------------------------------------
+    # -- space -----------------------------------------------------------------------------------------------------
 
     def usage(self) -> Usage:
         """How full the store is."""
@@ -370,13 +377,13 @@ class BlockStore:
                 self._evictor.relieve_disk(size)
 
     def collect(self, *, room: int | None = None, progress: Callable[[int], None] | None = None) -> int:
-        """Removes content that is neither pinned nor being read. Returns by how many bytes the store is smaller.
+        """Remove content that is neither pinned nor being read, and return the number of bytes freed.
 
         Args:
-            room: after what has expired and what killed additions have left, remove complete trees, the least recently
-                used first, and then abandoned downloads, until so many bytes are free. With None, remove all of them
+            room: Stop when this many bytes are free. Expired content and the remains of killed additions go first, then
+                complete trees in least recently used order, and then abandoned downloads. With None, remove everything
                 except trees that have yet to expire.
-            progress: called with the number of blocks that were checked.
+            progress: Called with the number of blocks that were checked.
         """
         self._check_writable()
         return self._evictor.collect(None if room is None else self.limit - room, progress)

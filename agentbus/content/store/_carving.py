@@ -35,7 +35,7 @@ class CarvedBlock(NamedTuple):
 
 
 class Carver:
-    """Call `survey` for all unknown stretches of all segments, then `carve` for each."""
+    """Finds blocks in unindexed byte ranges. Call `survey` for all ranges first, and then `carve` for each."""
 
     def __init__(self) -> None:
         self._linked: set[bytes] = set()

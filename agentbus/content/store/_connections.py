@@ -21,12 +21,13 @@ if TYPE_CHECKING:
     from sqlite3 import Connection
 
 WAIT_S = 120.0
-"""How long a process waits for the changes of others."""
+"""Seconds that a process waits for the transactions of other processes."""
 LOG_PAGES = 8192
-"""Pages of 4 KiB in SQLite's log before they go into the index: the more, the fewer are written twice."""
+"""The number of 4 KiB pages in the write-ahead log before a checkpoint. A larger log writes fewer pages twice."""
 CACHE_KIB = 64 << 10
-"""Memory that the writing connection takes at most for pages of the index. A commit and a collection go through the
-digests, whose index has 25 MB for a million blocks; what doesn't fit is read from the file again each time."""
+"""The page cache of the writing connection. Commits and collections traverse the digest index, which has 25 MB per
+million blocks. Pages that do not fit are read from the file each time.
+"""
 INHERITED = "this content store was opened by the parent process. Start a new node in each forked process"
 
 
@@ -48,7 +49,7 @@ class IndexConnections:
         self.writing = Lock()
         self.inherited = self.closed = False
         self._writer: Connection | None = None
-        self._state = Condition(Lock())  # of what follows
+        self._state = Condition(Lock())  # Protects the attributes below.
         self._idle: list[Connection] = []
         self._lent: dict[Connection, object] = {}
         self._version: object = None

@@ -1,4 +1,4 @@
-"""Make room in a store, both under its limit and on its disk."""
+"""Evict the least recently used content to keep a store under its limit, and its disk from filling up."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ from ._space import DiskMonitor, DiskReserve, evictable_bytes
 from ._writer import StoreParts, StoreWriter
 
 NOTED = 256
-"""Blocks after which the index is told which of them are roots."""
+"""The number of reads after which access times are written to the index."""
 EVERY_US = 60 * 1_000_000
-"""How exact the time of a tree's last use is."""
+"""The resolution of a tree's access time, in microseconds."""
 
 
 class AccessTimes:
-    """Notes the blocks that this process reads. Whoever reads a tree begins with its root, so only roots count."""
+    """Records when trees were read, so that the least recently used trees are evicted first.
+
+    Reading a tree always starts at its root, so only reads of roots count.
+    """
 
     def __init__(self, index: Index, now_us: Callable[[], int]) -> None:
         self._index = index
@@ -30,20 +33,20 @@ class AccessTimes:
         self._told_us = now_us()
 
     def note(self, cid: Cid) -> None:
-        """A block was read."""
+        """Record that a block was read."""
         self._noted[cid] = None
         if len(self._noted) >= NOTED or self._now_us() - self._told_us >= EVERY_US:
             self.tell()
 
     def tell(self) -> None:
-        """Writes the time of use into the index, where it is older than `EVERY_US`."""
+        """Write the access times to the index, where the stored time is older than `EVERY_US`."""
         now_us = self._told_us = self._now_us()
         noted, self._noted = self._noted, {}
         if not noted:
             return
         roots = [cid.to_bytes() for cid in noted]
         marks = ", ".join(["?"] * len(roots))
-        with suppress(ContentFailed):  # on a full disk, reading goes on
+        with suppress(ContentFailed):  # Reading must still work on a full disk.
             with self._index.reading() as db:
                 query = f"SELECT id FROM trees WHERE root IN ({marks}) AND +used_us <= ?"
                 old = db.execute(query, (*roots, now_us - EVERY_US)).fetchall()
@@ -53,11 +56,7 @@ class AccessTimes:
 
 
 class Evictor:
-    """Runs the collections of one open store. Methods raise `ContentFailed`.
-
-    Args:
-        size: bytes of a segment.
-    """
+    """Runs the garbage collections of one open store. Methods raise `ContentFailed`."""
 
     def __init__(self, parts: StoreParts, writer: StoreWriter, reads: AccessTimes, reserve: DiskReserve) -> None:
         self._parts = parts

@@ -1,8 +1,8 @@
-"""Removing what nobody keeps, and giving its space back to the disk.
+"""Garbage collection: remove unwanted content, and return its space to the disk.
 
-Each step is a transaction of its own, and any process can go on where another one was killed: a tree is first marked as
-dropped, then its blocks are forgotten piece by piece, then segments with little left in them are written anew.
-Content that is being read is spared, and so is data that the index does not know.
+Each step is a separate transaction, so any process can continue after another one was killed. A tree is first marked as
+dropped. Then its blocks are removed from the index in batches. Finally, sparse segments are compacted. Content that is
+being read is spared, and so is data that the index does not know.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
     from sqlite3 import Connection
 
 ABANDONED_US = 24 * 3600 * 1_000_000
-"""How long the blocks of a tree are kept to which nothing was added."""
+"""How long an unfinished tree is kept after its last write, in microseconds."""
 STEP = 1 << 14
-"""Rows that a transaction changes, so that others can write in between."""
+"""The maximum number of rows per transaction, so that other processes can write in between."""
 DENSE = 0.9
-"""A segment is only written anew if less than this part of it is in use."""
+"""A segment is compacted only if less than this fraction of it is in use."""
 
 
 class Collection:
-    """One collection. After an exception (`ContentFailed`, `OSError`), another one continues the work.
+    """One garbage collection. After an exception (`ContentFailed`, `OSError`), the next collection continues.
 
     Args:
-        size: bytes of a segment.
-        progress: called with the number of blocks that were checked.
+        size: The size of a segment in bytes.
+        progress: Called with the number of blocks that were checked.
     """
 
     def __init__(
@@ -56,11 +56,12 @@ class Collection:
         self._progress = progress
 
     def run(self, most: int | None, *, messages: bool = True) -> None:
-        """Removes what is stale, and then unpinned trees until the store has `most` bytes. With None, all of them but
-        those that have a time to expire, such as messages: others are fetching them.
+        """Remove stale trees, and then unpinned trees until the store has at most `most` bytes.
 
         Args:
-            messages: whether trees that have a time to expire may go early to reach `most`.
+            most: With None, remove all unpinned trees except those with an expiry time. These are messages, which other
+                nodes may be fetching.
+            messages: Whether trees with an expiry time may be evicted early to reach `most`.
         """
         index, segments = self._index, self._segments
         tidy(index, segments)
@@ -100,8 +101,10 @@ class Collection:
             return _drop(db, db.execute(query).fetchall())
 
     def _evict(self, size: int, messages: bool) -> bool:
-        """Drops the least recently used trees of together `size` bytes or more: complete ones, and if there are none,
-        downloads that were left. Returns False if there were none, either."""
+        """Drop least recently used trees with a total of at least `size` bytes. Return False if there are none.
+
+        Abandoned downloads are dropped only if no complete tree can be dropped.
+        """
         with self._choosing() as (db, rules):
             rest = f"AND {rules.unspared} {'' if messages else 'AND +expires_us = 0'} ORDER BY used_us LIMIT {STEP}"
             complete = db.execute(f"SELECT id, size FROM trees WHERE state = {COMPLETE} AND pinned = 0 {rest}")
@@ -115,7 +118,7 @@ class Collection:
 
 
 def _first(trees: Iterable[tuple[int, int]], size: int) -> list[tuple[int]]:
-    """The first trees that have together `size` bytes."""
+    """Return the first trees whose sizes add up to at least `size` bytes."""
     chosen: list[tuple[int]] = []
     for tree, length in trees:
         chosen.append((tree,))
@@ -130,8 +133,7 @@ def _drop(db: Connection, trees: list[tuple[int]]) -> bool:
 
 
 def sweep(index: Index, progress: Callable[[int], None] | None = None) -> None:
-    """Removes dropped trees, and the blocks that no other tree holds. `progress` is told how many blocks were looked
-    at."""
+    """Remove dropped trees, and the blocks that no other tree contains. `progress` receives a count of blocks."""
     seen = 0
     while True:
         with index.changing() as db:
@@ -175,9 +177,11 @@ def tidy(index: Index, segments: Segments) -> None:
 
 
 def reclaim(index: Index, segments: Segments, size: int, most: int | None) -> None:
-    """Deletes segments after copying what is in use into new ones of `size` bytes, those with the least in use first,
-    until the store has `most` bytes. Those that are being written, or have unknown bytes, are left out.
-    Raises `OSError`."""
+    """Compact segments, the sparsest first, until the store has at most `most` bytes. Raises `OSError`.
+
+    Live blocks are copied into new segments of `size` bytes. Segments that are being written, or that have bytes
+    unknown to the index, are skipped.
+    """
     with index.reading() as db:
         found = db.execute(
             "SELECT number, used FROM segments WHERE used < length * ? OR used = 0"
@@ -198,7 +202,7 @@ def reclaim(index: Index, segments: Segments, size: int, most: int | None) -> No
                     segment.release()
     except (OSError, ContentFailed):
         release(fresh)
-        tidy(index, segments)  # on a full disk, what was copied in vain is in the way
+        tidy(index, segments)  # On a full disk, the useless copies would block further work.
         raise
     finally:
         release(fresh)
@@ -229,8 +233,10 @@ def _move(
     fresh: list[Segment],
     size: int,
 ) -> bool:
-    """Copies blocks, and then tells the index. What the file lacks is forgotten. Returns False if the disk can't read a
-    block now: then nothing was changed."""
+    """Copy blocks into fresh segments, and update the index. Truncated blocks are recorded as lost.
+
+    Return False, with the index unchanged, if a block cannot be read at the moment.
+    """
     moved: list[tuple[int, int, int, int]] = []
     damaged: dict[bytes, BlockLocation] = {}
     written: dict[int, Segment] = {}

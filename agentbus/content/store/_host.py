@@ -1,4 +1,4 @@
-"""Facts about the machine, the file system and the user that a store is opened by."""
+"""Facts about the machine, the file system and the user that has opened a store."""
 
 from __future__ import annotations
 

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from sqlite3 import Connection
 
 VERSION = 1
-"""Of the store's format. A store of another version is left alone."""
+"""The version of the store's format. A store with another version is never changed."""
 ASKED = 500
-"""Blocks that one query looks up."""
+"""The number of blocks that one query looks up."""
 STALE = "stale below"
 """The entry in `meta` of a stale index: the first id of the trees that were begun after that was noticed."""
 
@@ -67,18 +67,18 @@ SET = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 
 
 class Index:
-    """The index in a file, which is made if it is missing. Any thread may use it.
+    """The SQLite index of a store, which is created if it is missing. Any thread may use it.
 
     Args:
         read_only: never create or change a file.
         shared: whether another process is known to have the store open.
 
     Attributes:
-        store_id: tells this store from all others, also from its copies.
+        store_id: Distinguishes this store from all other stores, including its copies.
 
     Raises:
-        ContentFailed: it is of another version, no index at all, or can't be used.
-        OSError: a file beside it can't be used.
+        ContentFailed: The file has another version, is not an index, or is unusable.
+        OSError: Another file of the store is unusable.
     """
 
     def __init__(self, path: Path, *, read_only: bool = False, shared: bool = False) -> None:
@@ -91,7 +91,7 @@ class Index:
                 copied = self._is_copy(_host.location(path.parent))
                 self.store_id = _host.location(path.parent)[1] * 2 if copied else str(self._meta("id"))
             else:
-                with alone(path.with_name("lock")):  # others may be making it, too
+                with alone(path.with_name("lock")):  # Other processes may be creating the index, too.
                     self._prepare(shared=shared)
                 self.store_id = str(self._meta("id"))
         except BaseException:
@@ -178,7 +178,7 @@ class Index:
         return self._connections.inherited
 
     def close(self) -> None:
-        """Ends all connections."""
+        """Close all connections."""
         self._connections.close()
         self._generation = None
 
@@ -201,10 +201,10 @@ class Index:
 
     @contextmanager
     def changing(self, *, counted: bool = False) -> Generator[Connection]:
-        """A transaction: all of it is on the disk afterwards, or, after an exception, nothing.
+        """Run the block in a transaction, which is durable afterwards and is rolled back on an exception.
 
         Args:
-            counted: whether an index without this transaction is stale.
+            counted: Whether an index that lacks this transaction counts as stale.
         """
         with self._connections.writing, self.failing():
             db = self._connections.writer()
@@ -223,7 +223,7 @@ class Index:
 
     @contextmanager
     def reading(self) -> Generator[Connection]:
-        """A connection for queries, which no change holds up. Do not use the index otherwise within the block."""
+        """Lend a connection for queries, which writers do not block. Do not use the index otherwise in the block."""
         with self.failing():
             db = self._connections.take()
             try:
@@ -232,7 +232,7 @@ class Index:
                 self._connections.give(db)
 
     def row(self, query: str, *given: object) -> tuple[Any, ...] | None:
-        """The first row that a query gives."""
+        """Return the first row of a query, or None."""
         try:
             db = self._connections.take()
             try:
@@ -244,19 +244,19 @@ class Index:
                 raise
 
     def value(self, query: str, *given: object) -> Any:
-        """The first value of that row; None if there is no row."""
+        """Return the first value of the first row of a query, or None."""
         row = self.row(query, *given)
         return row[0] if row else None
 
     def reserve(self, count: int) -> int:
-        """Takes numbers for new trees, which no process ever uses again. Returns the first."""
+        """Reserve `count` tree ids that no process will use again, and return the first."""
         with self.changing() as db:
             first = int(db.execute("SELECT value FROM meta WHERE name = 'next tree'").fetchone()[0])
             db.execute("UPDATE meta SET value = ? WHERE name = 'next tree'", (first + count,))
             return first
 
     def find(self, digest: bytes) -> BlockLocation | None:
-        """Where a block is."""
+        """Return the location of a block, or None."""
         row = self.row(FIND, digest)
         return BlockLocation(*row) if row else None
 
@@ -270,7 +270,7 @@ class Index:
             return dict(db.execute("SELECT number, length FROM segments").fetchall())
 
     def known(self, digests: Iterable[bytes]) -> Iterator[bytes]:
-        """Those of the digests that are there, in any order."""
+        """Yield the given digests that are in the index, in any order."""
         asked = list(digests)
         with self.reading() as db:
             for at in range(0, len(asked), ASKED):
@@ -283,7 +283,7 @@ class Index:
                         yield digest
 
     def occupied(self) -> int:
-        """Bytes on the disk: of the segments, and of the index as far as it is in use."""
+        """Return the bytes on disk of the segments and of the used pages of the index."""
         with self.reading() as db:
             sizes = [
                 db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_count", "freelist_count", "page_size")

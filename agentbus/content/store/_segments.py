@@ -1,8 +1,9 @@
-"""The files that hold the blocks' bytes, one after the other and nothing else: the index says where each one is.
+"""Segments: the append-only files that hold the bytes of blocks, and their manifests.
 
-A segment is only appended to, by whoever holds its lock, and deleted as a whole. So a reader that has opened it keeps
-what it reads, whatever is collected meanwhile. Bytes beyond the length that the index knows are cut off only if the
-segment's manifest says that they were never committed.
+A segment contains blocks without any framing, and the index records where each block is. Only the holder of a segment's
+lock appends to it, and a segment is deleted only as a whole. A reader with an open segment is therefore not affected by
+garbage collection. Bytes beyond the indexed length are cut off only if the segment's manifest shows that they were
+never committed.
 """
 
 from __future__ import annotations
@@ -23,15 +24,26 @@ from .._cid import Buffer
 from ._host import free_space, give_to_owner
 
 HEADER = struct.Struct(">Q")
-"""One more than the offset of the uncommitted bytes; 0 if there are none."""
+"""The header of a manifest: the offset of the uncommitted bytes plus one, or 0 if there are none."""
 ENTRY = struct.Struct(">32sQI")
-"""Digest, offset and length."""
+"""An entry of a manifest: the digest, offset and length of a block."""
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
-"""What a system says when a disk, a quota or a file has no room."""
+"""The error numbers for a full disk, an exhausted quota and a file that is too large."""
 
 
 class Manifest:
-    """Writes the manifest of a segment that this process has locked. Methods raise `OSError`."""
+    """Writes the manifest of a locked segment, which describes the segment without the index.
+
+    Bytes that the index does not know have two possible causes. Either a writer was killed before its commit, and the
+    bytes are garbage. Or the index was lost or restored from a backup, and the bytes may be the only copy of something.
+    A writer therefore notes in the manifest's header where its uncommitted bytes start, and clears the note after the
+    commit. Only bytes with such a note are ever cut off.
+
+    After the header, the manifest lists each block's digest and location, so that a repair can find the blocks again.
+    Manifests are not synced. A lost note leaves garbage until the next repair, and a repair checks every entry.
+
+    Methods raise `OSError`.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -68,7 +80,7 @@ def read_entries(path: Path) -> Iterator[tuple[bytes, int, int]]:
 
 
 class BlockLocation(NamedTuple):
-    """Where a block is."""
+    """The position of a block in a segment."""
 
     segment: int
     offset: int
@@ -76,14 +88,14 @@ class BlockLocation(NamedTuple):
 
 
 class Descriptor(int):
-    """A file descriptor that is closed when nobody refers to this object any more."""
+    """A file descriptor that is closed when its last reference is dropped."""
 
     def __del__(self) -> None:
         with suppress(OSError):
             os.close(self)
 
     def read(self, place: BlockLocation) -> bytes | None:
-        """A block's bytes; fewer if the file ends before. None: the disk can't read them now."""
+        """Read a block. The result is shorter if the file is truncated, and None after a read error."""
         try:
             return os.pread(self, place.length, place.offset)
         except OSError:
@@ -124,13 +136,13 @@ class Segment:
         self._manifest.flush()
 
     def committed(self) -> None:
-        """The index knows all of it."""
+        """Record that the index now covers the whole segment."""
         self.start = self.end
         with suppress(OSError):  # the note no longer matches the index, so it has no effect
             self._manifest.set_pending(None)
 
     def condemn(self) -> None:
-        """Notes that all of it is garbage as soon as the index has forgotten it."""
+        """Mark the whole segment as garbage from the moment that the index forgets it."""
         with suppress(OSError):
             self._manifest.set_pending(0)
 
@@ -146,18 +158,18 @@ class Segment:
         self.start = end
 
     def sync(self) -> None:
-        """Waits until all of it is on the disk. Raises `OSError`, then and later: nobody knows what is on the disk."""
+        """Flush the segment to disk. After one `OSError` all later calls fail, as the state on disk is unknown."""
         with self._syncing:
             if self._lost is None:
                 try:
                     sync(self._descriptor)
-                except OSError as error:  # the system tells it once
+                except OSError as error:  # The kernel reports this error only once.
                     self._lost = error
             if self._lost is not None:
                 raise self._lost
 
     def release(self) -> None:
-        """Lets others write it, also where a forked child still has it open."""
+        """Unlock the segment, even if a forked child still has it open."""
         with suppress(OSError):
             unlock(self._descriptor)
 
@@ -177,14 +189,14 @@ class Segments:
         return self._manifests / f"{number:012x}"
 
     def open(self, number: int) -> Descriptor | None:
-        """For reading; None if it was deleted."""
+        """Open a segment for reading, or return None if it was deleted."""
         try:
             return Descriptor(os.open(self._name % number, os.O_RDONLY | os.O_CLOEXEC))
         except FileNotFoundError:
             return None
 
     def create(self) -> Segment:
-        """A new one, locked. Its name is on the disk when this returns. Raises `OSError`."""
+        """Create and lock a segment, and sync its name to disk. Raises `OSError`."""
         while True:
             number = secrets.randbits(48)
             self._path(number).touch(mode=0o600, exist_ok=False)
@@ -194,7 +206,9 @@ class Segments:
                 return segment
 
     def lock(self, number: int) -> Segment | None:
-        """Takes one for writing, if nobody has it and it still exists. Where it ends, the index says: call `resume`."""
+        """Lock a segment for writing, or return None if it is locked or deleted. Call `resume` with its
+        indexed length.
+        """
         path = self._path(number)
         try:
             descriptor = Descriptor(os.open(path, os.O_RDWR | os.O_CLOEXEC))
@@ -251,19 +265,19 @@ class Segments:
         sync_folder(self._folder)
 
     def delete(self, number: int) -> None:
-        """Deletes one that this process has locked."""
+        """Delete a segment that this process has locked."""
         self._path(number).unlink(missing_ok=True)
         self._manifest(number).unlink(missing_ok=True)
 
     def size(self, number: int) -> int:
-        """Bytes of its file, with what was not committed; 0 if it was deleted."""
+        """Return the file size of a segment, including uncommitted bytes, or 0 if it was deleted."""
         try:
             return self._path(number).stat().st_size
         except FileNotFoundError:
             return 0
 
     def numbers(self) -> Iterator[int]:
-        """Those whose files are there."""
+        """Yield the numbers of the existing segment files."""
         with os.scandir(self._folder) as entries:
             for entry in entries:
                 with suppress(ValueError):
@@ -271,7 +285,7 @@ class Segments:
 
 
 def release(segments: Iterable[Segment]) -> None:
-    """Lets others write them."""
+    """Unlock segments."""
     for segment in segments:
         segment.release()
 
@@ -285,7 +299,7 @@ def open_or_create(path: Path, segments: Path) -> Descriptor:
 
 @contextmanager
 def alone(path: Path) -> Generator[None]:
-    """Waits until no other process holds the lock of a file, and holds it. Raises `OSError`."""
+    """Hold an exclusive lock on a file during the block, waiting for it if necessary. Raises `OSError`."""
     descriptor = open_or_create(path, path.with_name("segments"))
     lock(descriptor, wait=True)
     try:
@@ -323,7 +337,7 @@ def failing(folder: Path) -> Generator[None]:
 
 
 def failure(folder: Path, error: OSError) -> ContentFailed:
-    """What to raise for an error of the disk."""
+    """Translate an `OSError` into an error of the content store."""
     if error.errno in FULL:
         return ContentStoreFull(
             f"no room on the disk for {folder} ({error.strerror}): free some, or run `agentbus content gc`"

@@ -1,4 +1,4 @@
-"""How much a store can take, and what it may evict for that."""
+"""Disk space accounting: what a store may evict, when its disk is low on space, and the disk reserve."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 RESERVE_BYTES = 8 << 20
-"""Bytes. The limit of the store does not count them."""
+"""The size of the reserve file, which does not count against the limit of the store."""
 
 Result = TypeVar("Result")
 
@@ -32,11 +32,11 @@ LOW, LOW_PART = 1 << 30, 20
 CHECK_BYTES = 1 << 20
 """Bytes that are written between two checks of the disk."""
 FUTILE_BYTES = 64 << 20
-"""The same at most, after an eviction that could not free enough."""
+"""The maximum number of bytes between two checks after an eviction that could not free enough."""
 
 
 class EvictionRules:
-    """Conditions on the table of trees, in SQL.
+    """SQL conditions on the table of trees that select what may be removed.
 
     Attributes:
         unspared: the tree is not being read, and does not come from a stale index.
@@ -113,7 +113,10 @@ class DiskMonitor:
 
 
 class DiskReserve:
-    """A file that is deleted when its space is needed, and made again afterwards."""
+    """A file that reserves disk space. It is deleted when the space is needed, and recreated afterwards.
+
+    SQLite writes before it deletes, so without a reserve nothing could be removed from a full disk.
+    """
 
     def __init__(self, path: Path, *, read_only: bool = False) -> None:
         self._path = path
@@ -141,7 +144,7 @@ class DiskReserve:
                     self._path.unlink()
 
     def lend(self, remove: Callable[[], Result]) -> Result:
-        """Runs `remove`, and if the disk is full, once more with the space of the reserve. Raises what it raises."""
+        """Call `remove`. If the disk is full, release the reserve and call it once more."""
         try:
             return remove()
         except ContentStoreFull:

@@ -1,4 +1,4 @@
-"""What a store keeps: trees of blocks, each with the terms under which it was added or fetched."""
+"""The table of trees. A tree is a root with its blocks, and the terms (permissions) under which it is stored."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ if TYPE_CHECKING:
     from ._index import Index
 
 PARTIAL, COMPLETE, DROPPED = 0, 1, 2
-"""States of a tree. What is left of a dropped one is removed piece by piece. In queries, ``+state`` keeps SQLite from
-searching by the state, which most trees share."""
+"""The states of a tree. A dropped tree is removed in batches. In queries, ``+state`` stops SQLite from using the index
+on the state, which most trees share.
+"""
 DAMAGED = "damaged "
-"""Begins the names of the entries in the table `meta` for trees that have lost blocks."""
+"""The prefix of the `meta` entries that mark trees with lost blocks."""
 TRACKED = 2
 """The value of such an entry if the table `lost` lists all of those blocks."""
 PAGE = 1000
@@ -34,18 +35,18 @@ RECOVERED = "/recovered"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tree:
-    """One addition or fetched copy: a root and all blocks below it.
+    """One addition or fetched copy, which consists of a root and all blocks below it.
 
     Attributes:
-        id: given by `BlockStore.begin`, the same for all processes.
-        root: None while it is being added.
-        readers: the agents and roles that may read it; empty: every member of the realm.
-        pinned: kept until it is unpinned. Content that is not pinned is removed when room is needed.
-        size: bytes.
-        added_us: microseconds since 1970.
-        expires_us: the same; removed after that time, unless it is pinned. 0: never.
-        complete: whether all blocks are there.
-        origin: a signed statement of its provenance, as it came.
+        id: The id from `BlockStore.begin`, which is the same in all processes.
+        root: The address of the content, or None while it is being added.
+        readers: The agents and roles that may read the content. If empty, every member of the realm may.
+        pinned: Whether the tree is protected from eviction.
+        size: The size in bytes.
+        added_us: The time of the addition, in microseconds since 1970.
+        expires_us: The time after which an unpinned tree is removed, in the same unit. 0 means never.
+        complete: Whether all blocks are stored.
+        origin: The provenance statement, exactly as it was received.
     """
 
     id: int = 0
@@ -96,12 +97,12 @@ def save(db: Connection, tree: Tree, now_us: int) -> None:
 
 
 def load(db: Connection, tree: int) -> Tree:
-    """A tree that is there."""
+    """Load a tree that is known to exist."""
     return from_row(db.execute(f"SELECT {COLUMNS} FROM trees WHERE id = ?", (tree,)).fetchone())
 
 
 def lives(db: Connection, tree: int) -> bool:
-    """Whether a tree is there, and was not dropped."""
+    """Return whether a tree exists and was not dropped."""
     return db.execute("SELECT 1 FROM trees WHERE id = ? AND state <> ?", (tree, DROPPED)).fetchone() is not None
 
 
@@ -117,9 +118,11 @@ def begun(index: Index, tree: Tree) -> int | None:
 
 
 def complete(db: Connection, tree: Tree, now_us: int) -> bool:
-    """Adds a tree that has become complete. Another one of the same root, realm and terms is dropped, and what it had
-    more than this one goes over: the pin, a later end, its name and origin. A pinned tree also replaces recovered
-    content. Returns whether a tree was dropped."""
+    """Save a tree that has become complete, and return whether it replaced another tree.
+
+    A tree with the same root, realm and terms is dropped. The new tree inherits its pin, its later expiry time, its
+    name and its origin. A pinned tree also replaces recovered content.
+    """
     assert tree.root is not None
     same = (
         tree.root.to_bytes(),
@@ -154,7 +157,7 @@ def complete(db: Connection, tree: Tree, now_us: int) -> bool:
 
 
 def listed(index: Index, root: Cid | None, realm: str | None) -> Iterator[Tree]:
-    """The trees of a root and a realm, or all, oldest first. What changes meanwhile may be missing."""
+    """Yield trees, oldest first, optionally filtered by root and realm. Concurrent changes may be missed."""
     conditions, given = ["id > ?", f"state <> {DROPPED}"], list[object]()
     if root is not None:
         conditions, given = [*conditions, "root = ?"], [root.to_bytes()]
@@ -172,7 +175,7 @@ def listed(index: Index, root: Cid | None, realm: str | None) -> Iterator[Tree]:
 
 
 def holding(index: Index, digest: bytes, realm: str) -> list[Tree]:
-    """The trees of a realm that hold a block; of those with equal terms, one."""
+    """Return the trees of a realm that contain a block. Trees with equal terms are represented by one."""
     with index.reading() as db:
         rows = db.execute(
             f"SELECT {COLUMNS} FROM trees WHERE realm = ?2 AND state <> {DROPPED} AND id IN ({HOLDERS})"
@@ -197,7 +200,7 @@ def note_lost(db: Connection, lost: list[tuple[int, bytes]]) -> None:
 
 
 def regain(db: Connection, digests: Iterable[bytes]) -> list[tuple[bytes, int]]:
-    """Some blocks are in the store again. Returns the digest and the tree for each tree that had lost one of them."""
+    """Record that blocks are in the store again. Return a digest and a tree for each loss that is repaired."""
     if db.execute("SELECT 1 FROM lost LIMIT 1").fetchone() is None:
         return []
     found = [
@@ -231,7 +234,7 @@ def unfinished(index: Index) -> set[int]:
 
 
 def are_gone(db: Connection, trees: list[tuple[int]]) -> None:
-    """Forgets trees whose blocks were given up."""
+    """Delete trees whose blocks were released."""
     db.executemany("DELETE FROM trees WHERE id = ?", trees)
     db.executemany("DELETE FROM lost WHERE tree = ?", trees)
     db.executemany(f"DELETE FROM meta WHERE name = '{DAMAGED}' || ?", trees)

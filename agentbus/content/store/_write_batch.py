@@ -1,8 +1,8 @@
-"""What was written since the last commit: blocks in segments, and in memory what the index is to be told of them.
+"""Write batches: the blocks and index changes that have accumulated since the last commit.
 
-Order makes it safe against a sudden end: first the blocks are put on the disk, then one transaction makes all of them
-known. A block that was already there is counted for a tree without its bytes. The batch keeps its segment open until
-then, so that the bytes can be copied if a collection removed the block in between.
+A commit is crash-safe because of its order. The blocks are synced to disk first, and then one transaction enters them
+into the index. A block that already exists is added to a tree without being written. The batch keeps that block's
+segment open until the commit, so that the bytes can be copied if garbage collection removes the block in between.
 """
 
 from __future__ import annotations
@@ -23,40 +23,40 @@ if TYPE_CHECKING:
     from .._cid import Buffer, Cid
 
 MEMBERS = 1 << 15
-"""Blocks after which a batch is committed without being asked, for the sake of memory."""
+"""The number of blocks at which a batch is committed automatically, to limit its memory."""
 OPEN = 64
 """Segments that a batch keeps open for reading at most."""
 WRITTEN = 4
-"""Segments that a batch writes at most, for other processes do not see yet that their room is taken."""
+"""The maximum number of segments that a batch writes, because other processes cannot see their size yet."""
 
 
 @dataclass(slots=True)
 class WriteBatch:
-    """Everything that goes into the index at once."""
+    """The changes that one transaction enters into the index."""
 
     begun: dict[int, trees.Tree] = field(default_factory=dict[int, trees.Tree])
     members: list[tuple[int, bytes]] = field(default_factory=list[tuple[int, bytes]])
-    """Tree and digest."""
+    """Pairs of a tree id and a block digest."""
     blocks: dict[bytes, BlockLocation] = field(default_factory=dict[bytes, BlockLocation])
-    """Those written."""
+    """The blocks that were written."""
     found: dict[bytes, BlockLocation] = field(default_factory=dict[bytes, BlockLocation])
-    """Those that were there, and where."""
+    """The blocks that already existed, with their locations."""
     repaired: set[bytes] = field(default_factory=set[bytes])
-    """Those written because the stored bytes were damaged."""
+    """The blocks that were written again because the stored bytes were damaged."""
     opened: dict[int, Descriptor] = field(default_factory=dict[int, Descriptor])
     segments: list[Segment] = field(default_factory=list[Segment])
-    """Those written; the last one is the current one."""
+    """The segments that were written. The last one is still being appended to."""
     finished: dict[int, tuple[Cid, int, bytes]] = field(default_factory=dict[int, tuple["Cid", int, bytes]])
     dropped: set[int] = field(default_factory=set[int])
     failed: set[int] = field(default_factory=set[int])
-    """Trees that others have removed, or of which blocks were lost."""
+    """The trees that another process has removed, or that have lost blocks."""
     size: int = 0
     """Bytes written."""
     merged: bool = False
-    """Whether trees were replaced, whose rests are to be removed."""
+    """Whether trees were replaced, so that their remains must be swept."""
     done: bool = False
     error: ContentFailed | None = None
-    """Why its blocks are lost."""
+    """The error through which the blocks of the batch were lost."""
 
     @property
     def empty(self) -> bool:
@@ -65,18 +65,18 @@ class WriteBatch:
 
     @property
     def full(self) -> bool:
-        """Whether it should be committed now."""
+        """Whether the batch should be committed now."""
         many = len(self.members) + len(self.begun) >= MEMBERS or len(self.opened) >= OPEN
         return many or len(self.segments) > WRITTEN
 
     @property
     def idle(self) -> bool:
-        """Whether all of it is for dropped trees."""
+        """Whether everything in the batch belongs to dropped trees."""
         trees = (self.begun, self.finished, (tree for tree, _ in self.members))
         return all(tree in self.dropped for some in trees for tree in some)
 
     def release(self) -> None:
-        """Gives up its segments."""
+        """Unlock and close the segments of the batch."""
         for segment in self.segments:
             segment.release()
         self.opened.clear()
@@ -95,7 +95,7 @@ def _next(batch: WriteBatch, index: Index, segments: Segments, size: int) -> Seg
         rows = db.execute("SELECT number FROM segments WHERE length < ?", (size,)).fetchall()
     for (number,) in rows:
         if number not in taken and (segment := segments.lock(number)):
-            end = index.length(number)  # now nobody changes it
+            end = index.length(number)  # The lock keeps the length from changing.
             if end is not None and end < size and (segments.size(number) == end or is_garbage(index, segments, number)):
                 segment.resume(end)
                 return segment
@@ -120,14 +120,13 @@ def discard(batch: WriteBatch, index: Index, segments: Segments) -> None:
 
 
 def record(batch: WriteBatch, index: Index, write: Callable[[bytes, bytes], BlockLocation], now_us: int) -> None:
-    """Makes everything in the batch known. Its segments are on the disk already. What is not there any more, or is
-    damaged, is in `batch.failed` afterwards.
+    """Enter a batch whose segments are synced into the index. Removed and damaged trees end up in `batch.failed`.
 
     Args:
-        write: puts a block, given by its digest and its bytes, into the batch's segments.
+        write: Writes a block, given its digest and bytes, into the batch's segments.
 
     Raises:
-        ContentFailed: nothing was changed. OSError: the same.
+        ContentFailed, OSError: The transaction failed, and nothing was changed.
     """
     with index.changing(counted=True) as db:
         for tree in batch.begun.values():
@@ -159,7 +158,7 @@ def record(batch: WriteBatch, index: Index, write: Callable[[bytes, bytes], Bloc
 def _restore(
     db: Connection, batch: WriteBatch, wanted: set[bytes], write: Callable[[bytes, bytes], BlockLocation]
 ) -> set[bytes]:
-    """Writes those blocks anew that were there, and have been collected since. Returns those that are damaged."""
+    """Write existing blocks again if they were collected in the meantime. Return the digests of damaged blocks."""
     lost: set[bytes] = set()
     restored = False
     for digest in sorted(wanted & batch.found.keys() - batch.blocks.keys()):

@@ -1,4 +1,4 @@
-"""Adding to a store: this process's batches, which all of its threads fill, and their commits."""
+"""The write path of a store: all threads of a process fill a shared batch, and commit it as a group."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ from ._trees import Tree
 from ._write_batch import WriteBatch, discard, put, record
 
 IDS = 1 << 14
-"""Numbers of trees that a process takes at once. Each time is a transaction, after which SQLite's other connections
-read the index anew."""
+"""The number of tree ids that a process reserves at once. Each reservation is a transaction, which invalidates the
+caches of SQLite's other connections.
+"""
 MARGIN = 32
-"""A process that has written this part of the limit looks again how much room others have left."""
+"""A process measures the free space again after it has written one part in this many of the limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,19 +44,18 @@ class StoreParts:
 
 
 class StoreWriter:
-    """What `BlockStore` does to add blocks; see there.
+    """Implements the adding methods of `BlockStore`, which documents them.
 
     Args:
-        size: bytes of a segment.
-        limit: bytes that the store may have on the disk.
+        limit: The maximum size of the store on disk, in bytes.
     """
 
     def __init__(self, parts: StoreParts, *, limit: int) -> None:
         self._parts = parts
         self._limit = limit
-        self._committing = Lock()  # taken before the other one
-        self._lock = Lock()  # of what follows
-        self._batches = [WriteBatch()]  # the last one is written, those before it are being committed
+        self._committing = Lock()  # Always acquired before `_lock`.
+        self._lock = Lock()  # Protects the attributes below.
+        self._batches = [WriteBatch()]  # The last batch is being filled, and earlier ones are being committed.
         self._ids = range(0)
         self._failed: set[int] = set()
         self._room = self._unmeasured = 0
@@ -67,7 +67,7 @@ class StoreWriter:
         return self._room
 
     def measure(self) -> None:
-        """Looks at what other processes have written and removed."""
+        """Update `room` with what other processes have written and removed."""
         with self._lock:
             self._measure()
 
@@ -76,7 +76,7 @@ class StoreWriter:
         self._unmeasured = 0
 
     def begin(self, tree: Tree) -> int:
-        """Begins a tree, or takes one up again."""
+        """Start or resume a tree."""
         if tree.root is not None and (found := trees.begun(self._parts.index, tree)):
             self._failed.discard(found)
             self._parts.leases.write(found)
@@ -96,7 +96,7 @@ class StoreWriter:
         return number
 
     def add(self, tree: int, digest: bytes, data: Buffer | None) -> bool:
-        """Adds a block to a tree. Returns False if it has to be written, and there is no room, or no data."""
+        """Add a block to a tree. Return False if it must be written, but there is no room or no data."""
         place = self._parts.index.find(digest)
         opened = (
             self._batches[-1].opened.get(place.segment) or self._parts.segments.open(place.segment) if place else None
@@ -138,14 +138,14 @@ class StoreWriter:
         return True
 
     def place(self, digest: bytes) -> BlockLocation | None:
-        """Where a block is, committed or not."""
+        """Return the location of a block, committed or not."""
         for batch in tuple(self._batches):
             if place := batch.blocks.get(digest):
                 return place
         return self._parts.index.find(digest)
 
     def sync(self) -> None:
-        """Puts the blocks of the last batch on the disk, and tells nobody of them."""
+        """Flush the blocks of the current batch to disk without entering them into the index."""
         with self._lock:
             segments = list(self._batches[-1].segments)
         for segment in segments:
@@ -153,8 +153,11 @@ class StoreWriter:
                 segment.sync()
 
     def commit(self) -> None:
-        """Puts everything on the disk that was written before. While one thread does that, others write into the next
-        batch, and the first of them takes all of that along."""
+        """Make all earlier writes durable.
+
+        While one thread commits, other threads write into the next batch. The first of them to commit includes the
+        writes of all.
+        """
         with self._lock:
             mine = self._batches[-1]
         merged = False
@@ -182,7 +185,8 @@ class StoreWriter:
         try:
             for segment in batch.segments:
                 segment.sync()
-        except OSError as error:  # what a failed sync leaves behind is unknown, and another one would not tell
+        except OSError as error:
+            # The state after a failed sync is unknown, and a second sync would not report the error.
             batch.error = failure(self._parts.folder, error)
             batch.failed = {tree for tree, _ in batch.members} | batch.begun.keys() | batch.finished.keys()
         else:
@@ -210,7 +214,7 @@ class StoreWriter:
                 raise ContentFailed(f"{root} was removed from the store while it was being added: add it again")
 
     def drop(self, tree: int) -> None:
-        """Removes a tree. What was only written for it gives its space back at once, also when the disk is full."""
+        """Remove a tree. Uncommitted blocks that only this tree needs are freed at once, even on a full disk."""
         with self._lock:
             for batch in self._batches:
                 batch.dropped.add(tree)
@@ -219,7 +223,7 @@ class StoreWriter:
                 self._batches[-1] = WriteBatch()
         if idle:
             discard(last, self._parts.index, self._parts.segments)
-        with self._committing:  # one that had begun may still add it
+        with self._committing:  # A commit that is running may still add the tree.
             self._failed.discard(tree)
             if not self._parts.index.value("SELECT 1 FROM trees WHERE id = ?", tree):
                 self._parts.leases.end(tree)

@@ -1,4 +1,4 @@
-"""A block that comes in pieces. Pure."""
+"""Assemble a block from its pieces. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -15,25 +15,28 @@ if TYPE_CHECKING:
 
 
 MOST_SPARE = 64
-"""Buffers that are kept for further blocks."""
+"""The maximum number of buffers that are kept for reuse."""
 LEAST_SPARE = 64 * 1024
-"""Bytes of the smallest one."""
+"""The minimum size of a buffer that is kept for reuse, in bytes."""
 LEAST_CUT = 512 * 1024
-"""Bytes of the smallest buffer that is cut from a larger piece of memory."""
+"""The minimum size of a buffer that is cut from a slab, in bytes."""
 SLAB = 8 << 20
-"""Bytes of such a piece."""
+"""The size of a slab in bytes."""
 
 
 class Buffers:
-    """Memory of blocks that are done with, for the next ones. Fresh memory takes longer to get than to fill, so large
-    buffers are cut from memory that the system gives in pages of 2 MiB, if it can."""
+    """A pool of block buffers.
+
+    Faulting in fresh memory takes longer than filling it. Buffers are therefore reused, and large buffers are cut from
+    slabs with huge pages of 2 MiB where the system supports them.
+    """
 
     def __init__(self) -> None:
         self._spare: list[bytearray | memoryview] = []
         self._slab = memoryview(b"")
 
     def take(self, size: int) -> bytearray | memoryview:
-        """A buffer of that size, with anything in it."""
+        """Return a buffer of this size with arbitrary contents."""
         if self._spare and len(self._spare[-1]) == size:
             return self._spare.pop()
         if size < LEAST_CUT:
@@ -44,7 +47,7 @@ class Buffers:
         return buffer
 
     def give(self, data: Buffer) -> None:
-        """Nobody reads this buffer any more."""
+        """Return a buffer that is no longer used to the pool."""
         if not isinstance(data, bytes) and len(data) >= LEAST_SPARE and len(self._spare) < MOST_SPARE:
             self._spare.append(data)
 
@@ -53,22 +56,22 @@ def _slab() -> memoryview:
     if sys.platform != "linux":
         return memoryview(bytearray(SLAB))
     memory = mmap.mmap(-1, SLAB, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    with suppress(OSError):  # this system has small pages only
+    with suppress(OSError):  # The system has no huge pages.
         memory.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(memory)
 
 
 class PartialBlock:
-    """What is known of a block that is wanted.
+    """A wanted block while its pieces arrive.
 
-    The pieces that have come, or were asked for, are bits of a number, one for each `UNIT` bytes.
+    The received and the requested ranges are bit masks with one bit for each `UNIT` bytes.
 
     Attributes:
-        cid: its address.
-        source: the holder that is asked for it; None: none yet.
-        alone: whether all of it must come from one holder, as false data has come before.
-        lost: whether pieces of it were lost: those that are asked for again must come to this node alone.
-        size: bytes; until the first piece has come, those that a link to it has promised, or 0.
+        cid: The address of the block.
+        source: The holder from which the block is requested, or None if none was chosen yet.
+        alone: Whether all pieces must come from one holder, because an earlier attempt had corrupt data.
+        lost: Whether pieces were lost. Repeated requests must not be answered by multicast.
+        size: The size in bytes. Until the first piece arrives, it is the size that a link declares, or 0.
     """
 
     __slots__ = ("_asked", "_buffers", "_data", "_givers", "_have", "_known", "alone", "cid", "lost", "size", "source")
@@ -85,8 +88,11 @@ class PartialBlock:
         self._data: Buffer = b""
 
     def next(self, length: int) -> Piece | None:
-        """The next piece to ask for, of `length` bytes at most; None if there is none now. Of a block of unknown size
-        only the first one is. The last one may go beyond the block: its holder knows best where that ends."""
+        """Return the next piece to request, of at most `length` bytes, or None if there is none at the moment.
+
+        While the size of the block is unknown, only the first piece is requested. The last piece may extend beyond the
+        block, because the holder knows the real size.
+        """
         if not self.size and self._asked:
             return None
         size = self.size or length
@@ -100,37 +106,37 @@ class PartialBlock:
         return Piece(self.cid, first * UNIT, count * UNIT, self.alone or self.lost)
 
     def forget(self, piece: Piece) -> None:
-        """Asks for a piece again: it was lost."""
+        """Mark a piece as lost, so that it is requested again."""
         self.lost = True
         self._asked &= ~units(piece.at, piece.length)
 
     def has(self, piece: Piece) -> bool:
-        """Whether all of a piece has come."""
+        """Return whether a piece has arrived completely."""
         return not units(piece.at, min(piece.length, max(0, self.size - piece.at))) & ~self._have
 
     def done(self) -> None:
-        """Its data are not read any more."""
+        """Return the block's buffer to the pool."""
         self._buffers.give(self._data)
         self._data = b""
 
     @property
     def whole(self) -> bool:
-        """Whether all of it has come."""
+        """Whether all pieces have arrived."""
         return self._known and self._have == units(0, self.size)
 
     def disagrees(self, giver: str, size: int) -> bool:
-        """Whether others have told another size of the block than this giver does."""
+        """Return whether other holders have reported a different size than `giver`."""
         return self._known and size != self.size and self._givers != {giver}
 
     def release(self) -> None:
-        """Its holder has gone: what is missing may be asked of another."""
+        """Detach the block from its holder, so that the missing pieces can be requested from another holder."""
         self.source = None
         self._asked = 0
         if self.alone:
             self.restart()
 
     def restart(self) -> None:
-        """Begins again: what has come was false, and nobody can say which of its givers it was."""
+        """Discard all pieces, because the data was corrupt and the responsible holder is unknown."""
         self.source = None
         self.alone = True
         self._known = False
@@ -139,15 +145,15 @@ class PartialBlock:
         self._data = b""
 
     def put(self, giver: str, at: int, size: int, data: bytes) -> Block | None:
-        """Takes a piece. Returns the block when it is whole.
+        """Add a piece, and return the block once it is complete.
 
         Args:
-            giver: who sent it.
-            at: where it begins.
-            size: that of the block, as the giver says.
+            giver: The sender of the piece.
+            at: The offset of the piece.
+            size: The size of the block according to the sender.
 
         Raises:
-            ValueError: no block has such a piece.
+            ValueError: The offset, length or size is invalid.
         """
         end = at + len(data)
         if size > MAX_BLOCK or end > size or at % UNIT or (end < size and (end % UNIT or not data)):

@@ -1,4 +1,4 @@
-"""Brings the blocks of a download from memory into the store, in threads, while others come."""
+"""Verify and store the blocks of a download in threads, while further blocks arrive."""
 
 from __future__ import annotations
 
@@ -13,26 +13,25 @@ from ._missing_blocks import CheckedBlock, MissingBlockWalk
 from ._model import Block
 
 THREADS = 2
-"""Batches that are checked at once. SHA-256 takes longer than all else."""
+"""The number of batches that are verified concurrently. SHA-256 is the most expensive step."""
 BATCH = 1 << 20
-"""Bytes that a thread checks in one go."""
+"""The number of bytes in a batch."""
 SYNCED = 2 << 20
-"""Bytes after which blocks are put on the disk, while others come. So making them durable takes little time."""
+"""The number of bytes after which blocks are synced in the background, so that a commit is quick."""
 UNSAVED = 32 << 20
-"""Bytes after which blocks are made durable, while others come. So little is left to do at the end."""
+"""The number of bytes after which blocks are committed in the background, so that little remains at the end."""
 SAVE_S = 1.0
-"""Seconds after which blocks are made durable, however few: a sudden end costs no more than that."""
+"""Seconds after which blocks are committed however few they are, which limits what a crash can lose."""
 
 
 class BlockWriter:
-    """One download's.
+    """Verifies, writes and commits the blocks of one download.
 
     Args:
-        store: where blocks go.
-        tree: what they are added to.
-        number: its id.
-        name: for the names of tasks.
-        news: called when `checked` has something to tell.
+        tree: The tree that the blocks are added to.
+        number: The id of that tree.
+        name: The prefix for the names of tasks.
+        news: Called when `checked` has new results or an error.
     """
 
     def __init__(self, store: BlockStore, tree: Tree, number: int, name: str, news: Callable[[], None]) -> None:
@@ -46,18 +45,18 @@ class BlockWriter:
         self._checked: list[CheckedBlock] = []
         self._checks: set[asyncio.Task[None]] = set()
         self._saving: asyncio.Task[None] | None = None
-        self._synced = 0  # what was there when the last sync began
+        self._synced = 0  # The bytes that were done when the last sync started.
         self._saved_s = self._loop.time()
         self._error: BaseException | None = None
 
     @property
     def over(self) -> bool:
-        """Whether all blocks were looked for."""
+        """Whether all blocks of the content were visited."""
         return self._walk.over
 
     @property
     def progress(self) -> tuple[int, int]:
-        """Bytes that are there, and bytes in all; 0 as long as that is unknown."""
+        """The bytes done and the total bytes. The total is 0 while it is unknown."""
         return self._walk.done, self._walk.total
 
     @property
@@ -66,7 +65,7 @@ class BlockWriter:
         return self._walk.extra
 
     def put(self, block: Block) -> None:
-        """A block has come."""
+        """Queue a received block for verification."""
         self._came.append(block)
         self._begin_checks()
 
@@ -95,11 +94,11 @@ class BlockWriter:
         return await asyncio.to_thread(self._walk.look, room)
 
     async def finish(self, root: Cid) -> None:
-        """Returns when all is on the disk. Raises `ContentFailed`."""
+        """Mark the tree as complete, and wait until it is on disk. Raises `ContentFailed`."""
         await asyncio.to_thread(self._store.finish, self._number, root, self._walk.done)
 
     def close(self) -> None:
-        """Ends the work. What a thread has begun, it ends."""
+        """Cancel the tasks. Work that a thread has already started still finishes."""
         for task in (*self._checks, *((self._saving,) if self._saving is not None else ())):
             task.cancel()
 
@@ -118,7 +117,7 @@ class BlockWriter:
             task.add_done_callback(self._next)
 
     def _next(self, ended: asyncio.Task[None]) -> None:
-        """A thread is free: the next blocks are its turn."""
+        """Start the next batch after a thread has become free."""
         self._checks.discard(ended)
         if not ended.cancelled():
             self._begin_checks()
@@ -126,7 +125,8 @@ class BlockWriter:
     async def _check(self, batch: list[Block]) -> None:
         try:
             checked = await asyncio.to_thread(self._walk.check, batch)
-            self._checked += checked  # not in one step: `checked` may have replaced the list meanwhile
+            # This needs two statements, because `checked` may replace the list during the await.
+            self._checked += checked
         except Exception as error:
             self._error = error
         self._news()

@@ -1,4 +1,4 @@
-"""The messages of a transfer, and the subjects of its pieces."""
+"""Encode and decode the messages of a transfer and the subjects of its pieces."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ M = TypeVar("M", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class ProviderRecord:
-    """A node has all of some content.
+    """A node's announcement that it has some content completely.
 
     Attributes:
-        root: its address.
-        store: the id of the store that it is in.
-        readers, group, origin: as in a `Tree`.
-        other_origins: further statements about it.
+        root: The address of the content.
+        store: The id of the store that has the content.
+        readers, group, origin: As in a `Tree`.
+        other_origins: Further provenance statements about the content.
     """
 
     root: Cid
@@ -45,7 +45,7 @@ class ProviderRecord:
 
 
 class MulticastAck(NamedTuple):
-    """How far a node has heard what a holder sends to many, and how far beyond that the holder may go on: bytes."""
+    """A receiver's position in a holder's multicast stream, and how far the holder may send ahead, in bytes."""
 
     position: int
     room: int
@@ -53,15 +53,15 @@ class MulticastAck(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PieceRequest:
-    """Pieces that a node asks for.
+    """A request for pieces.
 
     Attributes:
-        root: the content that they belong to.
-        token: begins the last token of the subjects that they go to.
-        first: the number of the first piece.
-        heard: what the node has heard of what is sent to many; None: it does not listen.
-        more: whether more requests will follow.
-        rejected: a block from this holder that did not match its address.
+        root: The content that the pieces belong to.
+        token: The prefix of the last token in the subjects of the replies.
+        first: The number of the first piece.
+        heard: The sender's multicast acknowledgement, or None if it does not receive multicasts.
+        more: Whether more requests will follow.
+        rejected: A block from this holder that did not match its address.
     """
 
     root: Cid
@@ -74,17 +74,17 @@ class PieceRequest:
 
 
 def query(root: Cid) -> ContentQuery:
-    """Asks who has some content."""
+    """Encode a query for the holders of some content."""
     return ContentQuery(root=root.to_bytes())
 
 
 def read_query(payload: bytes) -> Cid:
-    """The content that is asked for. Raises `SchemaMismatch`."""
+    """Return the address in a query. Raises `SchemaMismatch`."""
     return _cid(_read(ContentQuery, payload).root)
 
 
 def held(told: ProviderRecord) -> ContentHeld:
-    """Tells that this node has some content."""
+    """Encode the reply of a holder."""
     root = told.root.to_bytes()
     return ContentHeld(
         root=root,
@@ -97,7 +97,7 @@ def held(told: ProviderRecord) -> ContentHeld:
 
 
 def read_held(payload: bytes) -> ProviderRecord:
-    """What a node tells of what it has. Raises `SchemaMismatch`."""
+    """Decode the reply of a holder. Raises `SchemaMismatch`."""
     wire = _read(ContentHeld, payload)
     if len(wire.readers) > MOST_READERS:
         raise SchemaMismatch(f"content with {len(wire.readers)} readers: {MOST_READERS} are allowed")
@@ -115,7 +115,7 @@ def request(
     more: bool = False,
     rejected: Cid | None = None,
 ) -> ContentRequest:
-    """Asks for pieces."""
+    """Encode a request for pieces."""
     wire = ContentRequest(root=root.to_bytes(), token=token, first=ask.first, more=more)
     if rejected is not None:
         wire.rejected = rejected.to_bytes()
@@ -130,7 +130,7 @@ def request(
 
 
 def read_request(payload: bytes) -> PieceRequest:
-    """The pieces that a node asks for. Raises `SchemaMismatch`."""
+    """Decode a request for pieces. Raises `SchemaMismatch`."""
     wire = _read(ContentRequest, payload)
     if len(wire.pieces) > MOST_PIECES or not (wire.token.isascii() and wire.token.isalnum() and len(wire.token) <= 64):
         raise SchemaMismatch(f"a request for {len(wire.pieces)} pieces with the token {wire.token[:80]!r}")
@@ -146,12 +146,12 @@ def read_request(payload: bytes) -> PieceRequest:
 
 
 def piece_subject(start: str, number: int, size: int | None) -> str:
-    """Where a piece goes.
+    """Return the subject of a piece for a single receiver.
 
     Args:
-        start: the asker's inbox and token.
-        number: the piece's. 0: none; the asker should no longer listen to what is sent to many, as it is too slow.
-        size: that of the block; None: the holder does not have it, or does not give it.
+        start: The receiver's inbox and token.
+        number: The number of the piece. 0 tells a slow receiver to leave the multicast.
+        size: The size of the block, or None if the holder lacks or refuses the block.
     """
     return f"{start}_{number}_{'' if size is None else size}"
 
@@ -165,11 +165,11 @@ def read_subject(subject: str) -> tuple[str, int, int | None] | None:
 
 
 def shared_subject(subjects: Subjects, root: Cid, inbox: str = "", piece: Piece | None = None, *marks: int) -> str:
-    """Where a piece goes that many hear, or the pattern of all pieces of a content.
+    """Return the subject of a multicast piece, or without `piece` the pattern for all pieces of the content.
 
     Args:
-        inbox: the holder's.
-        marks: the size of the block, and the position.
+        inbox: The holder's inbox.
+        marks: The size of the block, and the position in the multicast stream.
     """
     if piece is None:
         return subjects.event(PIECE, str(root)) + ".>"
@@ -179,7 +179,7 @@ def shared_subject(subjects: Subjects, root: Cid, inbox: str = "", piece: Piece 
 
 
 class MulticastPiece(NamedTuple):
-    """What the subject of a piece tells that many hear. `inbox` is its holder's, `size` that of the block."""
+    """The fields in the subject of a multicast piece. `inbox` names the holder, and `size` is the block's size."""
 
     inbox: str
     piece: Piece

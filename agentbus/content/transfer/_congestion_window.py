@@ -1,8 +1,8 @@
-"""How many bytes one holder may have on their way to this node. Pure.
+"""Congestion control: how many bytes may be in flight from one holder. This module does no I/O.
 
-The window is what the link carries in a quarter of a second. So another message waits no longer than that behind
-content, and a link of any rate is full. The rate is measured as in BBR (Cardwell et al., 2016): the bytes that came
-between the sending of a request and the arrival of its piece, divided by that time.
+The window is what the link carries in a quarter of a second. It fills a link of any rate, and no other message waits
+longer than that behind content. The rate is measured as in BBR (Cardwell et al., 2016): the bytes that arrived between
+a request and its piece, divided by that time.
 """
 
 from __future__ import annotations
@@ -10,30 +10,33 @@ from __future__ import annotations
 from ._model import UNIT
 
 AHEAD_S = 0.25
-"""Seconds of transfer that are on their way."""
+"""The size of the window in seconds of transfer."""
 FIRST = 16 * UNIT
-"""Bytes on their way before anything is known of the link: the window of one that carries 1 MB/s."""
+"""The initial window in bytes, which suits a link of 1 MB/s."""
 LEAST = 2 * UNIT
-"""Bytes on their way by the slowest link."""
+"""The minimum window in bytes."""
 MOST = 16 << 20
-"""Bytes on their way to one node: a server closes a connection for which 64 MiB wait."""
+"""The maximum bytes in flight to one node. The server closes a connection that has 64 MiB pending."""
 MEASURED_S = 0.02
-"""Seconds for which bytes are counted before they say anything of the rate."""
+"""The minimum duration of a rate measurement in seconds."""
 PIECES = 4
-"""Pieces in a window, or up to twice as many: the measure is fine then, and other messages come between."""
+"""A window has between this many and twice as many pieces, which keeps measurements fine and lets other messages
+through.
+"""
 GROWTH = 2
-"""How much larger a window may be once all of it has come, if the link carries that. With 8, a link of 1 MB/s fills for
-so long before this shows that membership suspects its node."""
+"""The factor by which a window may grow per round trip. With 8, a link of 1 MB/s stays overloaded for so long that
+membership suspects the node.
+"""
 
 
 class MulticastWindow:
-    """How fast a node hears what a holder sends to many, and so how far the holder may go on before it hears from it.
+    """Measures the multicast rate at a receiver, and derives how far the holder may send ahead.
 
-    The holder waits for its listeners, so the rate is `room` in the time that an answer takes, if the link carries
-    that. Then `room` grows until an answer takes `AHEAD_S`.
+    The holder waits for its receivers, so the rate is `room` per round trip if the link can carry that. `room`
+    therefore grows until a round trip takes `AHEAD_S`.
 
     Attributes:
-        room: bytes.
+        room: The window in bytes.
     """
 
     __slots__ = ("_began_s", "_came", "_rate", "room")
@@ -45,7 +48,7 @@ class MulticastWindow:
         self._rate = 0.0
 
     def add(self, length: int, now: float) -> None:
-        """Bytes have come."""
+        """Count received bytes."""
         self._came += length
         took_s = now - self._began_s
         if took_s < MEASURED_S:
@@ -57,14 +60,14 @@ class MulticastWindow:
 
 
 class CongestionWindow:
-    """One holder's window.
+    """The congestion window for one holder.
 
     Attributes:
-        window: bytes that may be on their way.
-        flying: bytes that are.
-        came: bytes that have come so far.
-        rate: bytes a second; 0.0 before the first piece.
-        delay_s: the shortest time from a request to its piece; infinite before the first.
+        window: The bytes that may be in flight.
+        flying: The bytes that are in flight.
+        came: The bytes received so far.
+        rate: The estimated bytes per second, or 0.0 before the first piece.
+        delay_s: The shortest time from a request to its piece, or infinity before the first piece.
     """
 
     __slots__ = ("came", "delay_s", "flying", "rate", "window")
@@ -82,12 +85,12 @@ class CongestionWindow:
         return max(UNIT, min(1 << (part.bit_length() - 1), largest)) if part else UNIT
 
     def take(self, length: int, took_s: float, came_before: int, *, full: bool) -> None:
-        """A piece of `length` bytes has come. Add them to `came` before.
+        """Update the window for a received piece of `length` bytes. Add the bytes to `came` first.
 
         Args:
-            took_s: seconds since it was asked for.
-            came_before: `came` at that time.
-            full: whether the window was full then; if not, the link may carry more than was measured.
+            took_s: The seconds since the piece was requested.
+            came_before: The value of `came` at that time.
+            full: Whether the window was full at that time. If not, the link may be faster than measured.
         """
         self.flying -= length
         if took_s <= 0.0:
@@ -96,6 +99,6 @@ class CongestionWindow:
         measured = (self.came - came_before) / took_s
         if measured > self.rate or full:
             self.rate += (measured - self.rate) * min(1.0, 2.0 * length / self.window)
-        # A long way holds much by itself: with less than twice its delay the window would never fill it.
+        # A link with high latency needs a window of twice its delay to be filled.
         fits = int(self.rate * max(AHEAD_S, 2.0 * self.delay_s))
         self.window = max(LEAST, min(fits, self.window + (GROWTH - 1) * length, MOST))

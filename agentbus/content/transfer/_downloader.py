@@ -1,4 +1,4 @@
-"""Runs one download: asks who has the content, takes the pieces, and has the blocks kept."""
+"""Run one download: find holders, request and receive pieces, and pass the blocks to the store."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from ._multicast import MulticastReceiver
 from ._sources import KNOWN, common
 
 PIECE = 1 << 20
-"""Bytes of the largest piece: a whole block of a file, which need not be put together then."""
+"""The maximum size of a piece in bytes. It equals a file's block size, so such blocks need no assembly."""
 AHEAD = 128
-"""Blocks that are wanted at once."""
+"""The maximum number of blocks that are wanted at once."""
 LOOK_S = 0.25
-"""Seconds between two looks at what does not come."""
+"""Seconds between two checks for lost pieces and silent holders."""
 ASK_S = 0.5
-"""Seconds between two questions who has the content, while nobody is known."""
+"""Seconds between two queries for holders, while no holder is known."""
 NOBODY_S = 3.0
-"""Seconds after which content that nobody has is not found."""
+"""Seconds without any holder after which the content counts as not found."""
 GONE_S = 15.0
-"""Seconds that a holder has to come back, if all have gone."""
+"""Seconds to wait for a holder to return after all holders have gone."""
 
 Progress = Callable[[int, int], None]
 
 
 class DownloadHost(Protocol):
-    """What a download needs of its node's exchange."""
+    """The part of a node's `Exchange` that a download uses."""
 
     @property
     def store(self) -> Callable[[], BlockStore]: ...
@@ -49,31 +49,30 @@ class DownloadHost(Protocol):
     def blame(self) -> Callable[[str, str], None]: ...
     @property
     def room(self) -> int:
-        """Bytes that may be on their way to one download."""
+        """The bytes that one download may have in flight."""
         ...
 
     def issue(self, token: str, fetch: Fetch, holder: str) -> None:
-        """Pieces with that token come from that holder."""
+        """Route the pieces with this token to `fetch`, as coming from `holder`."""
         ...
 
     def left(self, fetch: Fetch, tokens: list[str]) -> None:
-        """The download has ended."""
+        """Unregister a download that has ended."""
         ...
 
 
 class Fetch:
-    """A download, from its making to `close`. Made by `Exchange.fetch`.
+    """One download, which runs from its creation by `Exchange.fetch` until it is complete or closed.
 
     Args:
-        desk: the node's exchange.
-        root: the content's address.
-        port: in whose name it is asked for.
-        progress: called with the bytes that are there, and with those of the whole content; 0 as long as that is
-            unknown.
-        lazy: fetch only the blocks that are asked for. Such a download runs until it is closed.
+        desk: The node's exchange.
+        root: The address of the content.
+        port: The port in whose name pieces are requested.
+        progress: Called with the bytes done and the total bytes. The total is 0 while it is unknown.
+        lazy: Fetch only the blocks that are asked for. Such a download runs until it is closed.
 
     Attributes:
-        holders: what the nodes that have the content have reported, by their inboxes.
+        holders: The records of the known holders, by inbox.
     """
 
     def __init__(
@@ -93,7 +92,7 @@ class Fetch:
         self._ear: MulticastReceiver | None = None
         self._news = asyncio.Event()
         self._told: deque[tuple[str, ProviderRecord]] = deque()
-        self._early: list[Block] = []  # what has come before it can be kept
+        self._early: list[Block] = []  # Blocks that arrived before the store was ready.
         self._readers: tuple[str, ...] = ()
         self._wanted: dict[Cid, list[asyncio.Future[bytes | None]]] = {}
         self._first: deque[Cid] = deque()
@@ -107,10 +106,10 @@ class Fetch:
         self._task = self._bus.loop.create_task(self._run(), name=self._name)
         self._task.add_done_callback(self._ended)
 
-    # -- for its user ----------------------------------------------------------------------------------------------
+    # -- called by the user ----------------------------------------------------------------------------------------
 
     async def block(self, cid: Cid) -> bytes:
-        """One block of the content, which is fetched before others. Raises as `done`."""
+        """Return one block of the content, which is fetched with priority. Raises the same errors as `done`."""
         data: bytes | None = None
         while data is None:
             if not self.lazy or cid in self._extra or self._task.done():  # the store may have it for another realm
@@ -125,7 +124,7 @@ class Fetch:
                 self._wanted.setdefault(cid, []).append(answer)
                 self._first.append(cid)
                 self._news.set()
-                data = await answer  # None: it may have come just after the look into the store
+                data = await answer  # None means that the block may have arrived just after the store was checked.
         return data
 
     def prefetch(self, blocks: Iterable[tuple[Cid, int]]) -> None:
@@ -143,13 +142,14 @@ class Fetch:
         return self._keeper.extra if self._keeper is not None else set()
 
     async def done(self) -> None:
-        """Returns when all of the content is in the store.
+        """Wait until the complete content is in the store.
 
         Raises:
-            ContentNotFound: nobody has it, or gives it to this agent.
-            ContentInvalid: it is no file or folder.
-            ContentStoreFull, NotConnected.
-            Closed: the download was closed.
+            ContentNotFound: No reachable node has the content and allows this agent to read it.
+            ContentInvalid: The content is not a file or folder.
+            ContentStoreFull: The store has no room.
+            NotConnected: The node has no connection to the broker.
+            Closed: The download was closed.
         """
         await asyncio.wait((self._task,))
         if self._task.cancelled():
@@ -157,18 +157,18 @@ class Fetch:
         self._task.result()
 
     async def close(self) -> None:
-        """Ends the download. What has come is kept, and another one goes on from there."""
+        """Stop the download. Received blocks are kept, and a later download resumes from them."""
         self._task.cancel()
         await asyncio.wait((self._task,))
 
-    # -- for the exchange ------------------------------------------------------------------------------------------
+    # -- called by the exchange ------------------------------------------------------------------------------------
 
     def found(self, inbox: str, told: ProviderRecord) -> None:
-        """A node tells that it has the content."""
+        """Register a holder of the content."""
         if len(self.holders) < KNOWN:
             self.holders[inbox] = told
         if self._keeper is None or common(self._readers, told.readers) != self._readers:
-            self._told.append((inbox, told))  # nothing is taken from it before the copy has its terms
+            self._told.append((inbox, told))  # Fetch nothing from this holder until the copy has its restrictions.
             self._news.set()
         else:
             self._admit(inbox, told)
@@ -180,12 +180,12 @@ class Fetch:
         self._ask()
 
     def gone(self, inbox: str) -> None:
-        """The broker says that nobody hears a holder's inbox."""
+        """Drop a holder after the broker has reported that its inbox has no subscriber."""
         self._download.lose(inbox, self._bus.loop.time())
         self._ask()
 
     def take(self, holder: str, number: int, size: int | None, data: bytes) -> None:
-        """A piece has come."""
+        """Handle a received piece."""
         if number == 0 and self._ear is not None:
             self._ear.close()
             self._send(PlannedRequest(holder, 1, ()))
@@ -198,7 +198,7 @@ class Fetch:
         self._came(block)
 
     def _hear(self, shared: MulticastPiece, data: bytes) -> None:
-        """A piece has come that a holder sends to many."""
+        """Handle a multicast piece."""
         now = self._bus.loop.time()
         self._came(self._download.hear(shared.inbox, shared.piece, shared.size, data, now))
 
@@ -209,7 +209,7 @@ class Fetch:
             self._early.append(block)
         self._ask()
 
-    # -- the work --------------------------------------------------------------------------------------------------
+    # -- the download task -----------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
         tree = await self._begin()
@@ -293,7 +293,7 @@ class Fetch:
                 answer.set_result(data)
 
     async def _begin(self) -> Tree:
-        """The tree that blocks will belong to. A new one has the terms of the first holder who answers."""
+        """Return the tree for the blocks. A new tree gets the terms of the first holder that answers."""
         store, realm = await asyncio.to_thread(self._desk.store), self._bus.subjects.realm
         known = await asyncio.to_thread(_known, store, self.root, realm)
         if known is not None:
@@ -303,7 +303,7 @@ class Fetch:
         inbox, told = self._told.popleft()
         self._readers = tuple(sorted(told.readers))
         if not self.lazy or self.root in self._wanted:
-            self._download.want(self.root)  # it comes while the store gets ready
+            self._download.want(self.root)  # The root can arrive while the store prepares the tree.
         self._admit(inbox, told)
         return Tree(root=self.root, realm=realm, readers=self._readers, group=told.group, origin=told.origin)
 
@@ -322,8 +322,7 @@ class Fetch:
         self._download.good([block.cid])
 
     async def _wait(self) -> None:
-        """Returns when something has happened. Raises `ContentNotFound` when nobody has had the content for too
-        long."""
+        """Wait for the next event. Raises `ContentNotFound` if there has been no holder for too long."""
         await self._news.wait()
         self._news.clear()
         if self._bus.loop.time() - self._lacking_s < (GONE_S if self._had else NOBODY_S):
@@ -345,7 +344,8 @@ class Fetch:
             self._keeper.close()
         if self._ear is not None:
             self._ear.close()
-        for holder in list(self._tokens if self._ear is not None else self._expecting):  # else they would wait
+        for holder in list(self._tokens if self._ear is not None else self._expecting):
+            # Otherwise the holders would wait for this node.
             self._send(PlannedRequest(holder, 1, ()), last=True)
         self._desk.left(self, list(self._tokens.values()))
         error = None if task.cancelled() else task.exception()
@@ -381,7 +381,7 @@ class Fetch:
         more = not last and self._will_ask_more()
         (self._expecting.add if more else self._expecting.discard)(ask.holder)
         message = request(self.root, token, ask, heard, more=more, rejected=rejected)
-        with suppress(AgentBusError):  # there is no link: the pieces will be missing
+        with suppress(AgentBusError):  # Without a connection, the pieces count as lost.
             self._port.notify(ask.holder, message, partial(self.gone, ask.holder))
 
     def _will_ask_more(self) -> bool:
@@ -389,11 +389,11 @@ class Fetch:
         return self._download.has_unasked or not (self.lazy or visited or self.root.codec == RAW)
 
     def _look(self) -> None:
-        """Looks for holders that are silent, and for new ones if none is left."""
+        """Check for silent holders, and query for new holders if none is left."""
         now = self._bus.loop.time()
         self._timer = self._bus.loop.call_later(LOOK_S, self._look)
         if not self._bus.transport.connected:
-            for source in self._download.sources:  # what is on its way is lost: it is asked for again after this
+            for source in self._download.sources:  # Pieces in flight are lost, and are requested again later.
                 self._download.lose(source.inbox, now)
         self._download.look(now)
         if self._download.sources:
@@ -410,8 +410,11 @@ class Fetch:
 
 
 def _known(store: BlockStore, root: Cid, realm: str) -> Tree | None:
-    """The tree of a root, complete if there is one; else one that an earlier download has begun, or one with the terms
-    of a complete one that has lost blocks since."""
+    """Return an existing tree to use for a root, or None.
+
+    An intact complete tree is preferred, and then an unfinished download. If there is only a damaged tree, the result
+    is a new tree with its terms.
+    """
     trees = list(store.trees(root=root, realm=realm))
     complete = [tree for tree in (*store.holds(root, realm), *trees) if tree.complete]
     whole = next((tree for tree in complete if not store.is_damaged(tree)), None)
@@ -422,4 +425,4 @@ def _known(store: BlockStore, root: Cid, realm: str) -> Tree | None:
 
 
 def _nobody() -> None:
-    """Nobody hears who asks: not even this node, so it is about to end."""
+    """Ignore a query without subscribers. Not even this node is subscribed, so it is stopping."""

@@ -1,10 +1,12 @@
-"""One download: which piece is asked of which holder, and when. Pure.
+"""The state machine of one download, which decides when to request which piece from which holder.
 
-It knows wanted blocks and holders, not what the blocks mean. Whoever runs it checks each block that has come whole, and
-tells it of false ones.
+It does no I/O, and does not interpret blocks. The driver verifies each complete block, and calls `good` or `bad`.
 
-Invariants: the bytes on their way never exceed what `ask` was allowed, nor a holder's window; a block that is wanted
-is asked for until it was checked; whoever sent a false block alone is named, and never asked again.
+Invariants:
+
+* The bytes in flight never exceed the `room` given to `ask`, or the window of a holder.
+* A wanted block is requested until it has been verified.
+* A holder that was the only sender of a corrupt block is reported, and is never asked again.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from ._retransmission import forget_lost, is_silent, probe, relieve
 from ._sources import PendingPiece, Source, Sources
 
 MOST_PIECES = 256
-"""Pieces in one request."""
+"""The maximum number of pieces in one request."""
 
 
 class Download:
@@ -41,12 +43,12 @@ class Download:
         self.sources = Sources()
 
     def __len__(self) -> int:
-        """Blocks that are wanted, and not known to be good."""
+        """Return the number of wanted blocks that are not verified yet."""
         return len(self._parts) + len(self._checked)
 
     @property
     def flying(self) -> int:
-        """Bytes that were asked for and have not come."""
+        """The bytes that were requested and have not arrived."""
         return sum(source.pace.flying for source in self.sources)
 
     @property
@@ -55,11 +57,11 @@ class Download:
         return any(part.source is None and self._parts.get(part.cid) is part for part in self._next)
 
     def want(self, cid: Cid, size: int = 0, *, first: bool = False) -> None:
-        """Wants a block.
+        """Add a block to the download.
 
         Args:
-            size: its bytes, if a link tells; 0 if unknown.
-            first: before all others.
+            size: The size of the block according to a link, or 0 if it is unknown.
+            first: Request this block before all others.
         """
         part = self._parts.get(cid)
         if part is None:
@@ -76,11 +78,11 @@ class Download:
     # -- holders ---------------------------------------------------------------------------------------------------
 
     def found(self, inbox: str, store: str, now: float) -> None:
-        """A node tells that it has all of the content."""
+        """Register a holder of the complete content."""
         self.sources.add(inbox, store, now)
 
     def lose(self, inbox: str, now: float, *, false: bool = False) -> None:
-        """A holder has gone, or has the content no more, or sends false data: others are asked in its place."""
+        """Drop a holder that has gone, lacks the content or sent corrupt data, and reassign its blocks."""
         source = self.sources.get(inbox)
         self.sources.remove(inbox, now, false=false)
         if source is None:
@@ -92,8 +94,7 @@ class Download:
                 self._next.appendleft(part)
 
     def look(self, now: float) -> list[str]:
-        """Finds what does not come. Call it a few times a second. Returns the holders that were silent; they are
-        replaced."""
+        """Check for timeouts. Call this a few times per second. Return the silent holders, which are replaced."""
         silent = [source.inbox for source in self.sources if is_silent(source, now, only=len(self.sources) < 2)]
         for inbox in silent:
             self.lose(inbox, now)
@@ -107,22 +108,23 @@ class Download:
     # -- pieces ----------------------------------------------------------------------------------------------------
 
     def ask(self, now: float, room: int) -> list[PlannedRequest]:
-        """What to ask for now.
+        """Return the requests to send now.
 
         Args:
-            room: bytes that may be on their way in all.
+            room: The total number of bytes that may be in flight.
         """
         asks: list[PlannedRequest] = []
-        room -= self.flying + sum(part.size for part in self._checked.values())  # else memory fills with what waits
+        # Unverified blocks count too, or they would fill the memory.
+        room -= self.flying + sum(part.size for part in self._checked.values())
         for source in self.sources:
             pace = source.pace
             free = min(room, pace.window - pace.flying)
             length = pace.piece(self._largest)
             if source.probe and source.probe <= room:
-                free = length = source.probe  # in place of a piece that was counted until now
+                free = length = source.probe  # The probe replaces a piece that was counted as in flight until now.
                 source.probe = 0
             elif free < length or free < pace.window // 4 < pace.flying:
-                continue  # a request for each piece would cost more than it brings
+                continue  # Wait for more room, because a request for each single piece is too costly.
             pieces: list[Piece] = []
             first = source.number
             while free >= length and len(pieces) < MOST_PIECES and (found := self._choose(source, length)) is not None:
@@ -140,7 +142,7 @@ class Download:
         return asks
 
     def _choose(self, source: Source, length: int) -> tuple[PartialBlock, Piece] | None:
-        """The next piece for a holder: of the blocks that it has begun, then of the next one."""
+        """Choose the next piece for a holder, from the blocks that it has started or else from the next block."""
         while source.parts:
             part = source.parts[0]
             piece = part.next(length) if part.source is source else None
@@ -158,15 +160,15 @@ class Download:
         return None
 
     def take(self, inbox: str, number: int, size: int | None, data: bytes, now: float) -> Block | None:
-        """A piece has come that was asked for. Returns its block if that is whole now.
+        """Handle a requested piece, and return its block if that is now complete.
 
         Args:
-            inbox: the holder's.
-            number: the piece's.
-            size: that of the block; None: the holder does not have it, or does not give it.
+            inbox: The holder's inbox.
+            number: The number of the piece.
+            size: The size of the block, or None if the holder lacks or refuses the block.
 
         Raises:
-            ValueError: it is not what was asked for; the holder is asked no more.
+            ValueError: The piece is not what was requested. The holder is dropped.
         """
         source = self.sources.get(inbox)
         asked = source.asked.pop(number, None) if source is not None else None
@@ -176,12 +178,12 @@ class Download:
         source.pace.came += piece.length
         self._answered(source, asked, now)
         if size is None:
-            source.asked[number] = asked  # so that others are asked for it
+            source.asked[number] = asked  # `lose` then reassigns the block.
             self.lose(inbox, now)
             return None
         if (part.alone and part.source is not source) or self._parts.get(part.cid) is not part:
             return None
-        if part.disagrees(inbox, size):  # nobody can say who of them lies
+        if part.disagrees(inbox, size):  # It is not known which holder is wrong.
             part.restart()
             self._next.appendleft(part)
             return None
@@ -189,7 +191,7 @@ class Download:
             if len(data) != max(0, min(piece.length, size - piece.at)):
                 raise ValueError("a piece of another length than asked for")
             if piece.at and piece.at >= size:
-                return None  # a link has promised a larger block
+                return None  # The link declared a larger block.
             block = part.put(inbox, piece.at, size, data)
         except ValueError:
             source.asked[number] = asked
@@ -198,11 +200,9 @@ class Download:
         return self._came(part, block, not piece.at)
 
     def hear(self, inbox: str, piece: Piece, size: int, data: bytes, now: float) -> Block | None:
-        """A piece has come that a holder sends to many. Returns its block if that is whole now. What is not wanted, or
-        false, is ignored: anybody may have sent it.
+        """Handle a multicast piece of a block of `size` bytes, and return the block if it is now complete.
 
-        Args:
-            size: that of the block.
+        Unwanted and invalid pieces are ignored, because any node may have sent them.
         """
         source = self.sources.get(inbox)
         if source is not None:
@@ -235,14 +235,16 @@ class Download:
         return block
 
     def good(self, cids: Iterable[Cid]) -> None:
-        """These blocks are what they should be. Nobody reads their data after this."""
+        """Mark blocks as verified. Their buffers are reused, so their data must not be read afterwards."""
         for cid in cids:
             if (part := self._checked.pop(cid, None)) is not None:
                 part.done()
 
     def bad(self, block: Block, now: float) -> str:
-        """The block is not what its address says: it is asked for again. Returns the inbox of the holder that must
-        have falsified it; empty if there were several, or if it was named before."""
+        """Request a corrupt block again, and return the inbox of the holder that sent it.
+
+        The result is empty if the block had several senders, or if the holder was already reported.
+        """
         part = self._checked.pop(block.cid, None)
         if part is None:
             return ""

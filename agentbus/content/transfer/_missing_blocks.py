@@ -1,4 +1,4 @@
-"""From a root to all blocks below it: what the store has, and what is missing. Runs in threads."""
+"""Find the blocks of some content that the store lacks, and check that they will fit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SMALL = 1 << 16
 
 
 class CheckedBlock(NamedTuple):
-    """A block that was checked. `below` are the links in it; None: it is not what its address says."""
+    """The result of verifying a block. `below` holds its links, or is None if it does not match its address."""
 
     block: Block
     below: Sequence[DagLink] | None
@@ -31,18 +31,17 @@ class CheckedBlock(NamedTuple):
 
 
 class MissingBlockWalk:
-    """Visits the blocks of some content, in the order of a file's bytes.
+    """Visits the blocks of some content in file order, to find the missing ones. Its I/O runs in threads.
 
     Args:
-        store: where blocks are and go.
-        tree: what they are added to.
-        number: its id.
+        tree: The tree that the blocks are added to.
+        number: The id of that tree.
 
     Attributes:
-        done: bytes of the blocks that are there.
-        total: bytes of all, as the root's links say; 0 until it is there.
-        unsaved: bytes written since the last commit began; whoever commits resets it.
-        extra: the blocks that were stored on demand, without a visit.
+        done: The bytes of the blocks that are in the store.
+        total: The total bytes according to the root's links, or 0 until the root has arrived.
+        unsaved: The bytes written since the last commit started. The caller resets it when it commits.
+        extra: The blocks that were stored on demand, without a visit.
     """
 
     def __init__(self, store: BlockStore, tree: Tree, number: int) -> None:
@@ -63,12 +62,13 @@ class MissingBlockWalk:
         return not self._left
 
     def check(self, blocks: Sequence[Block]) -> list[CheckedBlock]:
-        """Checks blocks that came, and writes the good ones. Several threads may call it at once: most of the time goes
-        to SHA-256, which runs in parallel.
+        """Verify received blocks, and write the valid ones.
+
+        Several threads may call this concurrently. Most of the time goes to SHA-256, which releases the GIL.
 
         Raises:
-            ContentInvalid: a block is what its address says, and no content.
-            ContentStoreFull.
+            ContentInvalid: A block matches its address, but is not a valid node.
+            ContentStoreFull: The store has no room.
         """
         checked: list[CheckedBlock] = []
         for block in blocks:
@@ -86,7 +86,7 @@ class MissingBlockWalk:
         return self._store.write_if_room(self._number, block.cid, block.data)
 
     def take(self, checked: CheckedBlock) -> None:
-        """A block was checked. If the walk has asked for it, those below it are to be visited."""
+        """Record a verified block. If the walk asked for the block, its children are visited next."""
         cid, size = checked.block.cid, len(checked.block.data)
         if checked.below is None:
             return
@@ -102,8 +102,10 @@ class MissingBlockWalk:
             self.extra.add(cid)
 
     def look(self, room: int) -> list[tuple[Cid, int]]:
-        """Visits blocks until `room` are missing, or a few more. Returns these, with their sizes; 0 if unknown. Nothing
-        else may be called meanwhile, except `check`."""
+        """Visit blocks until about `room` missing blocks are found, and return those with their sizes (0 if unknown).
+
+        Only `check` may be called concurrently.
+        """
         missing: list[tuple[Cid, int]] = []
         while self._left and len(missing) < room:
             some = [self._left.pop() for _ in range(min(AT_ONCE, len(self._left), room))]
@@ -139,8 +141,11 @@ class MissingBlockWalk:
         return True
 
     def _may_share(self, other: Tree) -> bool:
-        """Whether all readers of this tree may read the blocks of another one. Else whoever knows a block's address
-        could read it: they would link to it in a tree of their own, and this node would fetch that."""
+        """Return whether all readers of this tree may read the blocks of another tree.
+
+        Without this check, an attacker who knows the address of a private block could link to it from their own
+        content, have this node fetch that content, and then read the block.
+        """
         mine = self._tree
         if other.realm != mine.realm:
             return False
@@ -148,7 +153,11 @@ class MissingBlockWalk:
 
 
 async def require_room(store: BlockStore, root: Cid, block: Callable[[Cid], Awaitable[bytes]]) -> None:
-    """Raise `ContentStoreFull` unless the store can take the content below a node.
+    """Raise `ContentStoreFull` if a download cannot fit, before it evicts anything.
+
+    The root's links state the size of the content. That size counts repeated blocks and blocks that the store keeps
+    anyway, so a new version of a pinned model may fit although its size does not. In that case the nodes are fetched,
+    which are a tiny part of the content, and the blocks that would need room are counted.
 
     Args:
         block: gets a node without evicting anything.

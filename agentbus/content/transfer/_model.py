@@ -1,4 +1,4 @@
-"""Values of a transfer."""
+"""The values that the parts of a transfer exchange."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import NamedTuple
 from .._cid import Buffer, Cid
 
 UNIT = 16 * 1024
-"""Pieces begin at multiples of this many bytes of their block, and only the last one of a block has another size."""
+"""Pieces start at multiples of this many bytes. Only the last piece of a block may have an odd size."""
 
 
 class Piece(NamedTuple):
-    """A part of a block: `length` bytes from `at` on. `alone`: it may not come by what is sent to many."""
+    """`length` bytes of a block from offset `at`. If `alone` is set, the piece must not be sent by multicast."""
 
     cid: Cid
     at: int
@@ -21,18 +21,18 @@ class Piece(NamedTuple):
 
 
 def units(at: int, length: int) -> int:
-    """The units that hold these bytes of a block, as bits of a number."""
+    """Return a bit mask of the units that cover a byte range of a block."""
     return ((1 << -(-length // UNIT)) - 1) << (at // UNIT)
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedRequest:
-    """Pieces that are to be asked for.
+    """A request that the download should send.
 
     Attributes:
-        holder: the inbox of the node that is asked.
-        first: the number of the first piece; the others follow.
-        pieces: in the order in which they are wanted.
+        holder: The inbox of the holder.
+        first: The number of the first piece. The other pieces are numbered consecutively.
+        pieces: The pieces, in the order in which they are wanted.
     """
 
     holder: str
@@ -42,12 +42,12 @@ class PlannedRequest:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A block that has come whole, and has to be checked.
+    """A complete block that is not verified yet.
 
     Attributes:
-        cid: its address.
-        data: its bytes, if they are.
-        givers: the inboxes of the nodes that sent them; an empty one for pieces that were sent to many nodes.
+        cid: The expected address.
+        data: The received bytes.
+        givers: The inboxes of the senders. An empty string stands for multicast pieces.
     """
 
     cid: Cid

@@ -1,9 +1,9 @@
-"""One upload for many receivers: what a holder sends to all that listen, to one alone, or not again. Pure.
+"""Multicast: one upload serves all nodes that download the same content at the same time.
 
-Receivers of the same content ask for much the same pieces. The first one that asks for a piece makes the holder send it
-to all, so the others have it before their request comes. Each request says how far its sender has heard. So the holder
-knows what is still on its way to whom, and waits for those that are a little behind. One that is much slower than the
-others has to leave.
+Receivers of the same content request mostly the same pieces. The first request for a piece makes the holder publish it
+to all receivers, so the others have it before their own requests arrive. Each request acknowledges the receiver's
+position in the stream. The holder therefore knows what is still in flight to each receiver, and waits for receivers
+that are slightly behind. A much slower receiver has to leave the multicast.
 """
 
 from __future__ import annotations
@@ -24,40 +24,40 @@ if TYPE_CHECKING:
 
 
 MOST_HOLDERS = 64
-"""Holders whose positions are remembered."""
+"""The maximum number of holders whose positions are tracked."""
 
 
 BEHIND_S = 1.0
-"""Seconds for which one listener may hold up the others."""
+"""Seconds for which one receiver may hold up the others."""
 GONE_S = 3.0
-"""Seconds without a word after which a listener is not counted any more."""
+"""Seconds without a request after which a receiver is dropped."""
 REMEMBERED = 1 << 16
-"""Blocks of which is known what was sent to all."""
+"""The number of blocks for which the multicast pieces are remembered."""
 
 
 class DeliveryMode(Enum):
-    """What to do with a piece that somebody asks for."""
+    """How a requested piece is delivered."""
 
     ALONE = auto()
-    """Send it to who asks."""
+    """Send the piece only to the requester."""
     ALL = auto()
-    """Send it to all that listen."""
+    """Publish the piece to all receivers."""
     SENT = auto()
-    """Nothing: it is on its way."""
+    """Send nothing, because the piece is already in flight."""
     WAIT = auto()
-    """Somebody is behind: ask again soon."""
+    """A receiver is behind, so try again soon."""
 
 
 @dataclass(slots=True)
 class MulticastSubscriber:
-    """A receiver that hears what is sent to all.
+    """The holder's view of one multicast receiver.
 
     Attributes:
-        since: what had been sent when it came.
-        heard: how far it has heard.
-        room: how far beyond that the holder may go on.
-        told_s: when it has told.
-        behind_s: since when it has held up the others; 0.0: it does not.
+        since: The position of the stream when the receiver joined.
+        heard: The position that the receiver has acknowledged.
+        room: How far beyond `heard` the holder may send.
+        told_s: The time of the last acknowledgement.
+        behind_s: The time since which the receiver has held up the others, or 0.0.
     """
 
     since: int
@@ -68,10 +68,10 @@ class MulticastSubscriber:
 
 
 class MulticastSender:
-    """What a holder sends of one content to all that listen.
+    """Decides which pieces of one item a holder sends by multicast. It does no I/O.
 
     Attributes:
-        sent: the bytes so far.
+        sent: The position of the stream, which is the number of bytes sent so far.
     """
 
     def __init__(self) -> None:
@@ -83,7 +83,7 @@ class MulticastSender:
         return len(self._listeners)
 
     def tell(self, receiver: str, heard: int, room: int, now: float) -> None:
-        """A receiver listens, and tells how far it has heard."""
+        """Register a receiver, or record its acknowledgement."""
         listener = self._listeners.get(receiver)
         if listener is None:
             self._listeners[receiver] = MulticastSubscriber(self.sent, self.sent, room, now)
@@ -93,16 +93,16 @@ class MulticastSender:
         listener.told_s = now
 
     def leave(self, receiver: str) -> None:
-        """A receiver does not listen."""
+        """Remove a receiver from the multicast."""
         self._listeners.pop(receiver, None)
 
     def way(self, receiver: str, piece: Piece, heard: int, now: float, ahead: int = 0) -> DeliveryMode:
-        """How a piece goes to a receiver.
+        """Decide how to deliver a piece to a receiver.
 
         Args:
-            heard: how far the receiver had heard when it asked for the piece. What was sent to all since then was on
-                its way to it.
-            ahead: bytes that are about to be sent to all before it.
+            heard: The receiver's position when it requested the piece. Everything multicast after that position was
+                still in flight.
+            ahead: The bytes that will be multicast before this piece.
         """
         asker = self._listeners.get(receiver)
         if asker is None or piece.alone or len(self._listeners) < 2:
@@ -117,7 +117,7 @@ class MulticastSender:
             if oldest > max(heard, asker.since):
                 return DeliveryMode.SENT
             if sum(listener.since >= oldest for listener in self._listeners.values()) < 2:
-                return DeliveryMode.ALONE  # else others who came late lack it, too
+                return DeliveryMode.ALONE  # No other late receiver lacks the piece.
         held_up = False
         for other, listener in list(self._listeners.items()):
             if now - listener.told_s > GONE_S:
@@ -130,8 +130,7 @@ class MulticastSender:
         return DeliveryMode.WAIT if held_up else DeliveryMode.ALL
 
     def slow(self, now: float) -> list[str]:
-        """The listeners that have held up the others for too long. They have to leave, and are waited for until they
-        do."""
+        """Return the receivers that have held up the others for too long. They are waited for until they leave."""
         return [
             receiver
             for receiver, listener in self._listeners.items()
@@ -139,10 +138,10 @@ class MulticastSender:
         ]
 
     def share(self, piece: Piece, size: int) -> int:
-        """A piece is sent to all, of a block of `size` bytes. Returns its position: the bytes that were sent by then,
-        itself included."""
+        """Record that a piece of a block of `size` bytes is multicast. Return the position after the piece."""
         self.sent += min(piece.length, size - piece.at)
-        covered = piece.length if piece.at + piece.length < size else MAX_BLOCK  # nothing is beyond its end
+        # The last piece also covers requests beyond the end.
+        covered = piece.length if piece.at + piece.length < size else MAX_BLOCK
         new = units(piece.at, covered)
         before = self._pieces.pop(piece.cid, ())
         if len(self._pieces) >= REMEMBERED:
@@ -153,12 +152,11 @@ class MulticastSender:
 
 
 class MulticastReceiver:
-    """One download's.
+    """Receives the multicast pieces for one download, and tracks its position in each holder's stream.
 
     Args:
-        bus: its node's.
-        root: the content.
-        take: called with each piece and its bytes.
+        root: The address of the content.
+        take: Called with each piece and its bytes.
     """
 
     def __init__(self, bus: Bus, root: Cid, take: Callable[[MulticastPiece, bytes], None]) -> None:
@@ -171,20 +169,20 @@ class MulticastReceiver:
         self._subscription: Subscription | None = bus.transport.subscribe(pattern, self._receive)
 
     def close(self) -> None:
-        """Listens no more."""
+        """Unsubscribe from the multicast."""
         if self._subscription is not None:
             self._subscription.unsubscribe()
             self._subscription = None
 
     def tell(self, inbox: str) -> MulticastAck | None:
-        """What to tell a holder in a request; None when this node does not listen."""
+        """Return the acknowledgement for a request to a holder, or None after `close`."""
         if self._subscription is None:
             return None
         told = self._told[inbox] = MulticastAck(self._heard.get(inbox, 0), self._meter.room)
         return told
 
     def behind(self, inbox: str) -> bool:
-        """Whether a holder should hear how far this node is, though nothing is to be asked for."""
+        """Return whether a holder needs an acknowledgement even though there is nothing to request."""
         told = self._told.get(inbox)
         if self._subscription is None or told is None:
             return False

@@ -1,4 +1,4 @@
-"""Tells who asks that this node has some content."""
+"""Answer the queries of other nodes for content that this node has."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from ._codec import ProviderRecord, held, read_query
 from ._uploader import Allowed
 
 QUESTIONS = 1024
-"""Questions that may wait. Who gets no answer asks again."""
+"""The maximum number of waiting queries. A node that gets no answer repeats its query."""
 
 
 class ProviderResponder:
-    """One node's. The arguments are those of `Holder`."""
+    """Answers content queries for one node, one at a time. The arguments are the same as for `Uploader`."""
 
     def __init__(self, port: Port, store: Callable[[], BlockStore], allowed: Allowed) -> None:
         self._port = port
@@ -34,13 +34,13 @@ class ProviderResponder:
         self._telling: asyncio.Task[None] | None = None
 
     def close(self) -> None:
-        """Answers no more."""
+        """Stop answering."""
         self._questions.clear()
         if self._telling is not None:
             self._telling.cancel()
 
     def asked(self, inbound: Inbound) -> None:
-        """Somebody asks who has some content. Raises `SchemaMismatch`."""
+        """Queue a query. Raises `SchemaMismatch`."""
         inbox = inbound.inbox
         if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox or len(self._questions) >= QUESTIONS:
             return
@@ -61,7 +61,7 @@ class ProviderResponder:
                         get_logger("agentbus", node=self._bus.node).warning(f"this node serves no content: {error}")
                     continue
                 if answer is not None:
-                    with suppress(AgentBusError):  # there is no link: it will ask again
+                    with suppress(AgentBusError):  # Without a connection, the other node repeats its query.
                         self._port.notify(inbound.inbox, held(answer), _nobody)
         finally:
             self._telling = None
@@ -78,4 +78,4 @@ class ProviderResponder:
 
 
 def _nobody() -> None:
-    """The asker has gone."""
+    """Ignore that the querying node has gone."""

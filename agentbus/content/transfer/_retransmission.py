@@ -1,7 +1,7 @@
-"""What to do about pieces that do not come. Pure.
+"""Detect lost pieces and slow holders, and schedule retransmissions. This module does no I/O.
 
-A holder answers in the order in which it was asked, and what it sends to many goes the same way. So when a piece comes
-that was asked of it alone, all that was asked for before has come, or is lost.
+A holder answers in the order of the requests, and its multicasts take the same path. When a unicast piece arrives,
+every piece that was requested earlier has therefore either arrived or been lost.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from ._block_assembly import PartialBlock
 from ._sources import Source
 
 SILENT_S = 2.0
-"""Seconds without a piece after which another holder replaces one."""
+"""Seconds without a piece after which a holder is replaced."""
 ONLY_S = 6.0
-"""The same where there is no other: it may only be busy, or wait for others that hear the same."""
+"""The same timeout for the only holder, which may just be busy or waiting for other multicast receivers."""
 LOST_S = 1.0
-"""Seconds after which a piece is lost, if others that were asked for later have come."""
+"""Seconds after which a piece counts as lost, if pieces that were requested later have arrived."""
 PROBE_S = 2.0
-"""Seconds after which a piece is asked for again, to learn whether it was lost, and others with it."""
+"""Seconds after which a late piece is requested again, to find out whether pieces were lost."""
 SLOW_S = 1.0
 """Seconds after which an idle holder takes a block over from a slow one."""
 
 
 def is_silent(source: Source, now: float, *, only: bool) -> bool:
-    """Whether nothing has come from a holder for too long. `only`: there is no other."""
+    """Return whether a holder has sent nothing for too long. `only` means that there is no other holder."""
     if source.probed_s > source.heard_s:
         since_s = source.late_s
     elif source.asked:
@@ -35,7 +35,7 @@ def is_silent(source: Source, now: float, *, only: bool) -> bool:
 
 
 def forget_lost(source: Source, now: float) -> None:
-    """Has the pieces asked for again that were lost."""
+    """Schedule the lost pieces of a holder to be requested again."""
     for number, asked in list(source.asked.items()):
         if asked.asked_s >= source.answered_s or now - asked.asked_s < LOST_S:
             return
@@ -43,8 +43,7 @@ def forget_lost(source: Source, now: float) -> None:
 
 
 def probe(source: Source, now: float) -> None:
-    """Has the oldest piece asked for again, to this node alone, if it is late. Its answer tells which others are
-    lost."""
+    """Request the oldest piece again by unicast if it is late. The reply shows which other pieces were lost."""
     if not source.asked:
         return
     number, oldest = next(iter(source.asked.items()))
@@ -57,7 +56,7 @@ def probe(source: Source, now: float) -> None:
 
 
 def relieve(sources: Sequence[Source], now: float) -> None:
-    """Each idle holder takes a block over from one that is slow. Call it when no other block is left to ask for."""
+    """Let each idle holder take over a block from a slow holder. Call this when no unassigned block is left."""
     idle = [source for source in sources if not source.asked and not source.parts]
     slow = [source for source in sources if source.asked and _waits_s(source, now) > SLOW_S]
     for helper in idle:
@@ -77,7 +76,7 @@ def _waits_s(source: Source, now: float) -> float:
 
 
 def _last(source: Source) -> PartialBlock | None:
-    """The block that a holder would bring last."""
+    """Return the block that a holder would deliver last."""
     parts = [*(asked.part for asked in source.asked.values()), *source.parts]
     return next((part for part in reversed(parts) if part.source is source and not part.whole), None)
 

@@ -1,4 +1,4 @@
-"""One node's part in the exchange of content: it gives what its store has, and fetches what it lacks."""
+"""The transfer service of a node, which serves the content in its store and fetches missing content."""
 
 from __future__ import annotations
 
@@ -21,15 +21,14 @@ if TYPE_CHECKING:
 
 
 class Exchange:
-    """One for each node.
+    """Owns the uploads and downloads of one node, and routes incoming messages to them.
 
     Args:
-        bus: the node's.
-        port: the node's own, which sends its answers.
-        store: returns the node's store, and opens it at the first call. Called in threads.
-        allowed: whether the sender of a message may read content that is in these trees. Called in threads.
-        blame: called with the inbox of a node that sent false data, and what it did.
-        used: whether the store has ever had anything. As long as it has not, this node answers nobody.
+        port: The node's own port, which sends the replies.
+        store: Returns the node's store, and opens it on the first call. It is called in threads.
+        allowed: Returns whether the sender of a message may read content in these trees. It is called in threads.
+        blame: Called with the inbox of a node that sent corrupt data, and with a description of the data.
+        used: Returns whether the store has ever had content. Until then, the node answers no queries.
     """
 
     def __init__(
@@ -54,13 +53,13 @@ class Exchange:
         self._pieces: Subscription | None = None
 
     def open(self) -> None:
-        """Begins to answer others. Call it once the bus is open."""
+        """Start to answer other nodes. The bus must be open."""
         self._questions = self._bus.listen(self._bus.subjects.all(QUERY), self.asked, QUERY)
         self._bus.hear(HELD, self._held)
         self._bus.hear(REQUEST, self._holder.requested)
 
     def close(self) -> None:
-        """Answers no more. Open downloads go on until they are closed."""
+        """Stop answering. Running downloads continue until they are closed."""
         if self._questions is not None:
             self._questions.unsubscribe()
             self._questions = None
@@ -68,18 +67,18 @@ class Exchange:
         self._holder.close()
 
     async def end(self) -> None:
-        """Answers no more, and ends all downloads."""
+        """Stop answering, and close all downloads."""
         self.close()
         for fetch in list(self._fetches):
             await fetch.close()
 
     def fetch(self, root: Cid, *, port: Port, progress: Progress | None = None, lazy: bool = False) -> Fetch:
-        """Begins to fetch some content into the store, as a tree that is not pinned.
+        """Start to fetch content into the store as an unpinned tree.
 
         Args:
-            port: in whose name.
-            progress: called with the bytes that are there, and with all; 0 if that is unknown.
-            lazy: fetch only the blocks that `Fetch.block` and `Fetch.prefetch` ask for.
+            port: The port in whose name pieces are requested.
+            progress: Called with the bytes done and the total bytes. The total is 0 while it is unknown.
+            lazy: Fetch only the blocks that `Fetch.block` and `Fetch.prefetch` ask for.
         """
         if self._pieces is None:
             self._pieces = self._bus.transport.subscribe(f"{self._bus.inbox}.*", self._piece)
@@ -87,19 +86,19 @@ class Exchange:
         self._fetches[fetch] = None
         return fetch
 
-    # -- for its downloads -----------------------------------------------------------------------------------------
+    # -- called by downloads ---------------------------------------------------------------------------------------
 
     @property
     def room(self) -> int:
-        """Bytes that may be on their way to one download: all share what may be on its way to the node."""
+        """The bytes that one download may have in flight. All downloads share the limit of the node."""
         return MOST // max(1, len(self._fetches))
 
     def issue(self, token: str, fetch: Fetch, holder: str) -> None:
-        """Pieces with that token come from that holder."""
+        """Route the pieces with this token to `fetch`, as coming from `holder`."""
         self._tokens[token] = fetch, holder
 
     def left(self, fetch: Fetch, tokens: list[str]) -> None:
-        """A download has ended."""
+        """Unregister a download that has ended."""
         self._fetches.pop(fetch, None)
         for token in tokens:
             self._tokens.pop(token, None)
@@ -110,7 +109,7 @@ class Exchange:
     # -- messages --------------------------------------------------------------------------------------------------
 
     def asked(self, inbound: Inbound) -> None:
-        """Somebody asks who has some content."""
+        """Handle a query for the holders of some content."""
         if self._used():
             self._teller.asked(inbound)
 

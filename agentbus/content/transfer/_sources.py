@@ -1,4 +1,4 @@
-"""The nodes that have some content. Pure."""
+"""The holders of a download, with the pieces that were requested from each. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -11,25 +11,24 @@ from ._congestion_window import CongestionWindow
 from ._model import Piece
 
 NOBODY = ("?",)
-"""No agent and no role is called so."""
+"""A list of readers that matches no agent and no role."""
 
 
 AT_ONCE = 8
-"""Holders that are asked at once."""
+"""The maximum number of holders that are used concurrently."""
 KNOWN = 64
-"""Holders that are remembered."""
+"""The maximum number of spare holders."""
 
 
 @dataclass(slots=True)
 class PendingPiece:
-    """A piece that was asked for.
+    """A piece that was requested and has not arrived.
 
     Attributes:
-        part: its block.
-        piece: which.
-        asked_s: when.
-        came: the bytes that the holder had sent by then.
-        full: whether the holder's window was full then.
+        part: The block of the piece.
+        asked_s: The time of the request.
+        came: The bytes that the holder had delivered at that time.
+        full: Whether the holder's window was full at that time.
     """
 
     part: PartialBlock
@@ -40,20 +39,20 @@ class PendingPiece:
 
 
 class Source:
-    """One holder.
+    """The state of one active holder.
 
     Attributes:
-        inbox: where it hears requests.
-        store: the id of the store from which it takes blocks.
-        pace: how much it may have on its way here.
-        asked: the pieces that have not come, by number.
-        parts: blocks that are asked of it, and of which pieces are left to ask for.
-        number: that of the next piece.
-        heard_s: when something came from it.
-        answered_s: when the newest piece was asked for that has come to this node alone.
-        probe: bytes of a late piece that is to be asked for again, whatever else is on its way; 0: none.
-        probed_s: when that was last so.
-        late_s: when the first piece was asked for of which that was so since something came.
+        inbox: The inbox that receives the requests.
+        store: The id of the holder's store.
+        pace: The congestion window.
+        asked: The pending pieces, by number.
+        parts: The blocks assigned to this holder that still have pieces to request.
+        number: The number of the next piece.
+        heard_s: When the last piece arrived.
+        answered_s: The request time of the newest unicast piece that has arrived.
+        probe: The size of a late piece to request again regardless of the window, or 0.
+        probed_s: When the last probe was scheduled.
+        late_s: The request time of the first piece that was probed since anything arrived.
     """
 
     __slots__ = (
@@ -83,19 +82,19 @@ class Source:
 
 
 class Sources:
-    """All holders that have told that they have some content.
+    """All known holders of some content.
 
-    Nodes that share a store read from one disk, so one of them is asked, and the others take its place if it goes.
+    Nodes that share a store read from the same disk. Only one of them is used, and the others replace it if it goes.
 
     Attributes:
-        false: the inboxes of those that sent false data.
+        false: The inboxes of the holders that sent corrupt data.
     """
 
     def __init__(self) -> None:
         self._active: dict[str, Source] = {}
         self._spare: dict[str, str] = {}
         self.false: set[str] = set()
-        self._number = 1  # those below were used: a holder that comes back may still answer what it was asked before
+        self._number = 1  # Numbers are not reused, because a returning holder may still answer old requests.
 
     def __iter__(self) -> Iterator[Source]:
         return iter(list(self._active.values()))
@@ -104,18 +103,18 @@ class Sources:
         return len(self._active)
 
     def get(self, inbox: str) -> Source | None:
-        """The holder of that inbox, if it is asked."""
+        """Return the active holder with this inbox, or None."""
         return self._active.get(inbox)
 
     def add(self, inbox: str, store: str, now: float) -> None:
-        """A node has told that it has the content. One that sent false data is not asked again."""
+        """Register a holder, unless it has sent corrupt data before."""
         if inbox in self._active or inbox in self.false or len(self._spare) >= KNOWN:
             return
         self._spare[inbox] = store
         self._fill(now)
 
     def remove(self, inbox: str, now: float, *, false: bool = False) -> None:
-        """Asks that node no more; with `false`, also if it tells again that it has the content."""
+        """Stop using a holder. With `false`, its later announcements are ignored, too."""
         source = self._active.pop(inbox, None)
         if source is not None:
             self._number = max(self._number, source.number)
@@ -136,7 +135,10 @@ class Sources:
 
 
 def common(some: tuple[str, ...], others: tuple[str, ...]) -> tuple[str, ...]:
-    """The readers that are in both. Empty means every member of the realm, here as in a `Tree`."""
+    """Intersect two lists of readers, where an empty list means every member of the realm.
+
+    A fetched copy may be read only by the readers that all of its holders allow.
+    """
     if not some or not others:
         return some or others
     return tuple(name for name in some if name in others) or NOBODY

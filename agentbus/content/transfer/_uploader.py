@@ -1,7 +1,7 @@
-"""Gives this node's content to others: sends the pieces that they ask for.
+"""Serve the pieces that other nodes request.
 
-Each asker drives its own transfer, so little waits here. The askers take turns, a batch each. Blocks are read in
-threads, and sent as fast as the connection takes them.
+Each downloader drives its own transfer, so little is queued here. Downloads are served round-robin, one batch at a
+time. Blocks are read in threads, and sent as fast as the connection accepts them.
 """
 
 from __future__ import annotations
@@ -30,30 +30,30 @@ LEASE_IDLE_S = 30.0
 
 
 BATCH = 1 << 20
-"""Bytes that are read for an asker before it is the next one's turn."""
+"""The bytes that are read for one download before the next download is served."""
 ASKERS = 1024
-"""Downloads that are served at once. Others ask again."""
+"""The maximum number of downloads that are served at once. Other nodes repeat their requests."""
 SHARED = 256
-"""Contents that are sent to many at once."""
+"""The maximum number of items that are multicast at once."""
 CHECKS = 8
 """Rejected blocks that are checked at once. Further reports are ignored."""
 WAIT_S = 0.1
-"""Seconds between two looks at who is behind."""
+"""Seconds between two checks for slow multicast receivers."""
 
 Allowed = Callable[[Inbound, Sequence[Tree]], bool]
 
 
 @dataclass(slots=True)
 class _Upload:
-    """A download that others run.
+    """The holder's state for one download of another node.
 
     Attributes:
-        subject: begins the subjects of its pieces.
-        root: the content that it fetches.
-        inbound: its latest request, which says who asks.
-        pieces: what it waits for: the number of each piece, and how far the asker had heard when it asked.
-        waiting: their bytes.
-        more: whether it will ask for more.
+        subject: The prefix of the subjects of its pieces.
+        root: The address of the content.
+        inbound: The latest request, which identifies the requester.
+        pieces: The queued pieces, each with its number and the requester's multicast position at the time.
+        waiting: The total size of the queued pieces in bytes.
+        more: Whether more requests will follow.
     """
 
     subject: str
@@ -65,7 +65,7 @@ class _Upload:
 
 
 class _ScheduledPiece(NamedTuple):
-    """A piece that is to be sent: to all that listen, if it is `shared`."""
+    """A piece to send. If `shared` is set, it is sent by multicast."""
 
     number: int
     piece: Piece
@@ -73,7 +73,7 @@ class _ScheduledPiece(NamedTuple):
 
 
 class _LoadedPiece(NamedTuple):
-    """Its bytes, and the size of its block; None: the asker does not get it."""
+    """A piece with its bytes and the size of its block. The size is None if the piece is refused."""
 
     wanted: _ScheduledPiece
     size: int | None
@@ -81,12 +81,12 @@ class _LoadedPiece(NamedTuple):
 
 
 class Uploader:
-    """One node's.
+    """Sends the pieces that other nodes request from one node.
 
     Args:
-        port: sends its answers.
-        store: opens the store.
-        allowed: whether the sender of a message may read content that is in these trees. Called in threads.
+        port: Sends the replies.
+        store: Opens the store.
+        allowed: Returns whether the sender of a message may read content in these trees. It is called in threads.
     """
 
     def __init__(self, port: Port, store: Callable[[], BlockStore], allowed: Allowed) -> None:
@@ -103,7 +103,7 @@ class Uploader:
         self._sending: asyncio.Task[None] | None = None
 
     def close(self) -> None:
-        """Answers no more. Those who ask for pieces are told, so that they ask others."""
+        """Stop serving. Pending and later requests are refused, so that the requesters use other holders."""
         self._closed = True
         for asker in self._askers.values():
             self._refuse(asker.subject, asker.pieces[0][0] if asker.pieces else 0)
@@ -117,7 +117,7 @@ class Uploader:
     # -- pieces ----------------------------------------------------------------------------------------------------
 
     def requested(self, inbound: Inbound) -> None:
-        """Somebody asks for pieces. Raises `SchemaMismatch`."""
+        """Handle a request for pieces. Raises `SchemaMismatch`."""
         inbox = inbound.inbox
         if not self._bus.subjects.is_inbox(inbox) or inbox == self._bus.inbox:
             return
@@ -133,7 +133,7 @@ class Uploader:
             self._sending = self._bus.loop.create_task(self._send(), name=name)
 
     def _refuse(self, subject: str, number: int) -> None:
-        """Tells an asker that it does not get a piece, and so nothing from here."""
+        """Refuse a piece, which makes the requester drop this holder."""
         if number:
             with suppress(AgentBusError):
                 self._bus.transport.send(piece_subject(subject, number, None), b"")
@@ -154,7 +154,7 @@ class Uploader:
         asker.inbound, asker.more = inbound, request.more
         heard = request.heard.position if request.heard is not None else 0
         for number, piece in enumerate(request.pieces, request.first):
-            if asker.waiting >= 2 * MOST:  # nobody who keeps the rules waits for so much
+            if asker.waiting >= 2 * MOST:  # A correct downloader never requests this much.
                 return
             asker.pieces.append((number, piece, heard))
             asker.waiting += max(piece.length, UNIT)
@@ -166,7 +166,7 @@ class Uploader:
             self._checks[cid].add_done_callback(lambda _: self._checks.pop(cid))
 
     def _check(self, cid: Cid, inbound: Inbound) -> None:
-        """Checks a block that an asker has rejected. A damaged one is not served again. Runs in a thread."""
+        """Verify a block that a downloader has rejected. A damaged block is not served again. Runs in a thread."""
         with suppress(AgentBusError, OSError):
             store = self._store()
             trees = store.holds(cid, self._bus.subjects.realm)
@@ -183,7 +183,7 @@ class Uploader:
                 )
 
     async def _protect(self, asker: _Upload, found: Sequence[_LoadedPiece]) -> None:
-        """Holds a lease while the asker needs more than was just read. The lease ends before the last piece leaves."""
+        """Hold a lease while the download needs more pieces. The lease ends before the last piece is sent."""
         needed = asker.more or asker.pieces
         if needed and asker.subject not in self._leases and len(self._leases) < ASKERS and found[0].size is not None:
             self._leases.add(asker.subject, await asyncio.to_thread(lambda: self._store().lease(asker.root)))
@@ -191,7 +191,7 @@ class Uploader:
             self._leases.end(asker.subject)
 
     def _hear(self, subject: str, request: PieceRequest) -> None:
-        """Notes whether an asker also hears what is sent to many."""
+        """Record whether a downloader receives the multicast, and its acknowledgement."""
         sharing = self._shared.get(request.root)
         if request.heard is None:
             if sharing is not None:
@@ -206,7 +206,7 @@ class Uploader:
         sharing.tell(subject, *request.heard, self._bus.loop.time())
 
     async def _send(self) -> None:
-        """Serves all askers in turn."""
+        """Serve all downloads round-robin."""
         try:
             while self._askers:
                 self._news.clear()
@@ -216,7 +216,8 @@ class Uploader:
                     if batch:
                         waits = False
                         found = await asyncio.to_thread(self._read, asker.inbound, batch)
-                        with suppress(AgentBusError):  # the link is lost: the asker will ask again
+                        with suppress(AgentBusError):
+                            # The connection is lost, and the downloader will repeat its request.
                             await self._protect(asker, found)
                             await self._give(asker, found)
                     elif not asker.pieces:
@@ -228,7 +229,7 @@ class Uploader:
             self._sending = None
 
     async def _wait(self) -> None:
-        """All askers wait for one that is behind. One that is much slower has to leave what is sent to many."""
+        """Wait for a receiver that is behind, and ask much slower receivers to leave the multicast."""
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
                 await self._news.wait()
@@ -239,7 +240,7 @@ class Uploader:
                     self._bus.transport.send(piece_subject(subject, 0, None), b"")
 
     def _batch(self, asker: _Upload) -> list[_ScheduledPiece]:
-        """The next pieces for an asker, without those that are on their way to all."""
+        """Take the next pieces of a download, skipping those that are in flight by multicast."""
         batch: list[_ScheduledPiece] = []
         sharing, now = self._shared.get(asker.root), self._bus.loop.time()
         size = ahead = 0
@@ -258,7 +259,7 @@ class Uploader:
         return batch
 
     def _read(self, inbound: Inbound, batch: Sequence[_ScheduledPiece]) -> list[_LoadedPiece]:
-        """Runs in a thread."""
+        """Check the permissions for a batch, and read its pieces. Runs in a thread."""
         store, realm, limit = self._store(), self._bus.subjects.realm, self._bus.transport.max_payload
         found: list[_LoadedPiece] = []
         last: Cid | None = None
@@ -292,11 +293,14 @@ class Uploader:
                 position = sharing.share(piece, size)
                 subject = shared_subject(bus.subjects, asker.root, bus.inbox, piece, size, position)
             bus.transport.send(subject, data)
-            await asyncio.sleep(0)  # what is sent by itself in a turn is written without a copy
+            await asyncio.sleep(0)  # A message that is alone in its loop iteration is written without a copy.
 
 
 class ServedLeases:
-    """The read leases of one holder, by the subject of each download."""
+    """The read leases that protect content from garbage collection while other nodes download it.
+
+    Each download is identified by its subject.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -313,13 +317,13 @@ class ServedLeases:
         self._leases[download] = release, self._loop.call_later(LEASE_IDLE_S, self.end, download)
 
     def renew(self, download: str) -> None:
-        """The download has sent a request."""
+        """Extend the lease of a download that has sent a request."""
         if (lease := self._leases.get(download)) is not None:
             lease[1].cancel()
             self.add(download, lease[0])
 
     def end(self, download: str) -> None:
-        """The download needs nothing more from this store."""
+        """Release the lease of a download."""
         if (lease := self._leases.pop(download, None)) is not None:
             lease[1].cancel()
             lease[0]()
