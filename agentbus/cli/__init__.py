@@ -1,8 +1,10 @@
 """The ``agentbus`` command.
 
-Each sub-command is a module of this folder with ``configure(parser)`` and ``execute(arguments) -> exit status``, and
-one entry in `program.COMMANDS`. What a command needs to run it imports when it runs: help is to be there at once.
-Data goes to standard output, everything else to standard error.
+Each command is a module or package in `commands`, with ``configure(parser)`` and ``execute(arguments)``, and has one
+entry in `_main.COMMANDS`. Only the chosen command is imported. The other modules of this package are shared by several
+commands.
+
+Data goes to standard output, and everything else to standard error.
 """
 
 from __future__ import annotations

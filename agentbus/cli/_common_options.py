@@ -1,4 +1,4 @@
-"""What several commands ask for in the same words."""
+"""Options, argument types and subcommand support that several commands share."""
 
 from __future__ import annotations
 
@@ -18,39 +18,41 @@ from ._error_output import UsageError
 from ._output import line, record
 
 REALM = "default"
+REALM_HELP = "the realm, which is the namespace that a group of agents shares"
 IDENTITY = "AGENTBUS_IDENTITY"
-"""The variable that names an identity's file."""
+"""The environment variable that names an identity file."""
 _TIME = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?(ms|s|m|h|d)")
 _UNITS_S = {"ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 
 
-def add_link(parser: ArgumentParser, *, realm: str | None = REALM, realm_help: str = "the realm") -> None:
-    """``--url``, ``--realm`` and ``--identity``; `settle` makes of them what the command is told."""
+def add_link(parser: ArgumentParser, *, realm: str | None = REALM, realm_help: str = REALM_HELP) -> None:
+    """Add ``--url``, ``--realm`` and ``--identity``. `settle` resolves them after parsing."""
     parser.add_argument(
         "--url",
-        help="nats://[USER:PASSWORD@]HOST:PORT, tls://... or embedded://[NAME]; by default what AGENTBUS_URL says "
-        "(the place for a password: others can see the words of a command), or else embedded://",
+        help="the broker's address: nats://[USER:PASSWORD@]HOST:PORT, tls://... or embedded://[NAME]. Put a URL "
+        "with a password into AGENTBUS_URL, because other users can see command lines (default: "
+        "$AGENTBUS_URL, otherwise embedded://)",
     )
     default = f" (default: {realm})" if realm else ""
     parser.add_argument("--realm", help=realm_help + default)
     parser.add_argument(
         "--identity",
         metavar="FILE",
-        help="who to be: an enrolled identity, which knows its realm and where that is; by default what "
-        "AGENTBUS_IDENTITY says, or else nobody in particular",
+        help="the identity file to connect with; it also sets the realm and the broker (default: "
+        "$AGENTBUS_IDENTITY, otherwise anonymous)",
     )
     parser.set_defaults(default_realm=realm, link=())
 
 
 def settle(arguments: Namespace) -> None:
-    """Reads the identity, whose realm is the command's, and keeps in ``link`` which words were given.
+    """Load the identity and use its realm. Store the connection options that were given in ``arguments.link``.
 
     Raises:
-        ConfigurationError: there is no identity in that file.
-        UsageError: the realm that was named is not the identity's.
+        ConfigurationError: the file does not contain an identity.
+        UsageError: ``--realm`` differs from the identity's realm.
     """
     if "default_realm" not in arguments:
-        return  # a command that asks nobody
+        return  # This command does not connect to a broker.
     given = {name: getattr(arguments, name) for name in ("identity", "url", "realm")}
     told = {name: value for name, value in given.items() if value and not (name == "url" and "@" in value)}
     arguments.link = tuple(word for name, value in told.items() for word in (f"--{name}", value))
@@ -63,39 +65,43 @@ def settle(arguments: Namespace) -> None:
 
     identity = Identity.load(file)
     if given["realm"] not in (None, identity.realm):
-        raise UsageError(f"the identity in {file} is of realm {identity.realm!r}: leave --realm away")
+        raise UsageError(f"the identity in {file} is of realm {identity.realm!r}. Leave out --realm")
     arguments.identity, arguments.realm = identity, identity.realm
 
 
 def again(arguments: Namespace, *words: str) -> str:
-    """A command for the same realm, as a shell takes it. A URL that may hold a password is not told again."""
+    """Return a shell command with the same connection options. A URL that may contain a password is left out."""
     return shell_command("agentbus", *words, *arguments.link)
 
 
 def add_types(parser: ArgumentParser) -> None:
-    """``--import``, ``--descriptors`` and ``--proto``: where message types are known from."""
+    """Add ``--import``, ``--descriptors`` and ``--proto``, which load message types."""
     parser.add_argument(
         "--import",
         dest="modules",
         action="append",
         default=[],
         metavar="MODULE",
-        help="a Python module whose message types to know, examples.climate.v1.climate_pb2 say; repeatable",
+        help="load message types from this Python module, for example examples.climate.v1.climate_pb2; repeatable",
     )
     parser.add_argument(
         "--descriptors",
         action="append",
         default=[],
         metavar="FILE",
-        help="a descriptor set (protoc --include_imports -o FILE) whose types to know; repeatable",
+        help="load message types from this descriptor set, made by protoc --include_imports -o FILE; repeatable",
     )
     parser.add_argument(
-        "--proto", action="append", default=[], metavar="DIR", help="a folder of .proto files to know; repeatable"
+        "--proto",
+        action="append",
+        default=[],
+        metavar="DIR",
+        help="load message types from the .proto files in this folder; repeatable",
     )
 
 
 def duration(text: str, most_s: float = inf) -> float:
-    """Seconds above 0: a number, or one with its unit."""
+    """Parse a positive number of seconds, or a number with a time unit."""
     found = _TIME.fullmatch(text.strip())
     try:
         value = float(found[1]) * _UNITS_S[found[2]] if found else float(text)
@@ -110,12 +116,12 @@ def duration(text: str, most_s: float = inf) -> float:
 
 
 def seconds(text: str) -> float:
-    """A time to wait: the same, at most a day."""
+    """Parse a timeout of at most one day."""
     return duration(text, 86400.0)
 
 
 def whole_seconds(text: str) -> int:
-    """A time of validity: the same, without a fraction of a second."""
+    """Parse a validity period, which must be a whole number of seconds."""
     value = round(duration(text), 6)
     if not value.is_integer():
         raise ArgumentTypeError(f"{text!r} is no whole number of seconds: write 3600, or a unit, as 30s, 5m, 1h or 7d")
@@ -123,38 +129,38 @@ def whole_seconds(text: str) -> int:
 
 
 def count(text: str) -> int:
-    """A positive whole number."""
+    """Parse a positive integer."""
     if not (text.isdecimal() and text.isascii() and int(text[:18]) > 0):
         raise ArgumentTypeError(f"{text!r} is not a whole number above 0")
     return int(text[:18])
 
 
 def port(text: str) -> int:
-    """A port, 0 for any free one."""
+    """Parse a port number. 0 stands for any free port."""
     if not (text.isdecimal() and text.isascii() and len(text) < 6 and int(text) < 1 << 16):
         raise ArgumentTypeError(f"{text!r} is not a port: 1 to 65535, or 0 for any free one")
     return int(text)
 
 
 def read_json(text: str, example: str = """'{"room": "hall"}'""") -> Any:
-    """The value that a JSON text says. Raises `UsageError` with the place where it goes wrong, and the example."""
+    """Parse JSON. Raises `UsageError` with the position of the mistake and the example."""
     try:
         return json.loads(text)
     except ValueError as error:
         raise UsageError(f"not JSON: {error}: in a shell, write it between single quotes, {example}") from None
     except RecursionError:
-        raise UsageError("not JSON that can be read: it is nested too deeply") from None
+        raise UsageError("the JSON is nested too deeply to be read") from None
 
 
 def look_here_too() -> None:
-    """Modules of the working folder can be imported, as with ``python -m``."""
+    """Make the modules in the working directory importable, as ``python -m`` does."""
     here = os.getcwd()
     if here not in sys.path:
         sys.path.insert(0, here)
 
 
 class Act(NamedTuple):
-    """One of a command's commands: what it does, its words, and what runs it."""
+    """A subcommand such as ``agentbus realm init``, with its help text and its two functions."""
 
     summary: str
     configure: Callable[[ArgumentParser], None]
@@ -162,17 +168,17 @@ class Act(NamedTuple):
 
 
 def add_acts(parser: ArgumentParser, acts: Mapping[str, Act]) -> None:
-    """The words of each; ``--json`` and ``--debug`` may stand behind them, too."""
+    """Add a parser for each subcommand. ``--json`` and ``--debug`` are also accepted after the subcommand."""
     choices = parser.add_subparsers(dest="act", required=True, metavar="COMMAND")
     for name, act in acts.items():
         own = choices.add_parser(name, help=act.summary, description=act.summary, allow_abbrev=False)
         act.configure(own)
-        own.add_argument("--json", action="store_true", default=SUPPRESS, help="for programs: JSON")
+        own.add_argument("--json", action="store_true", default=SUPPRESS, help="print JSON")
         own.add_argument("--debug", action="store_true", default=SUPPRESS, help="show the traceback of an error")
 
 
 def tell(arguments: Namespace, told: Mapping[str, Any]) -> None:
-    """Shows names and values: JSON, or a line each."""
+    """Print names and values as one JSON object, or as one line each."""
     if arguments.json:
         record(told)
         return

@@ -1,6 +1,6 @@
-"""A connection for one command: asks, and gathers answers, as any NATS client would.
+"""A command's connection to the broker, which sends requests and collects replies as a plain NATS client.
 
-Invariant: every wait ends; at most `MAX_ANSWERS` answers are kept, and `MAX_BYTES` of them.
+Every wait has a deadline. At most `MAX_ANSWERS` replies and `MAX_BYTES` bytes are buffered.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ from ._discovery import Census
 from ._output import note
 
 CONNECT_S = 3.0
-"""Seconds to connect in."""
+"""The connection timeout, in seconds."""
 START_S = 10.0
-"""Seconds to connect in where a server may have to be started first."""
+"""The connection timeout, in seconds, if a server may have to be started first."""
 MAX_ANSWERS = 100_000
-"""Answers that are kept for their reader."""
+"""The maximum number of buffered replies."""
 MAX_BYTES = 64 << 20
-"""The most bytes of them, but for the last one."""
+"""The maximum size of the buffered replies. The last reply may exceed it."""
 QUIET_S = 0.3
-"""Gathering ends when for so many seconds no further answer has come."""
+"""Collecting ends when no reply has arrived for this many seconds."""
 
 
 class Inbox:
-    """What has come for one request and is not read yet.
+    """A bounded queue of the unread replies to one request.
 
     Attributes:
-        full: more has come than is kept. The rest is missing.
+        full: whether the queue has overflowed. All later replies were dropped.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,7 @@ class Inbox:
         self.full = False
 
     def put(self, _subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
-        """What a transport's receiver is called with."""
+        """Receive a message from the transport."""
         self.full |= len(self._waiting) >= MAX_ANSWERS or self._bytes >= MAX_BYTES
         if not self.full:
             self._waiting.append((body, headers or {}))
@@ -58,7 +58,7 @@ class Inbox:
         self._news.set()
 
     async def next(self, timeout_s: float) -> tuple[bytes, Headers] | None:
-        """The next answer; None if there is none within that time, or if it is missing."""
+        """Return the next reply, or None after a timeout or an overflow."""
         if not self._waiting and not self.full:
             self._news.clear()
             with suppress(TimeoutError):
@@ -72,7 +72,7 @@ class Inbox:
 
 
 class Link:
-    """A connected transport, and an inbox on it."""
+    """A connected transport with an inbox subject for replies."""
 
     def __init__(self, transport: Transport, name: str, realm: str) -> None:
         self.transport = transport
@@ -82,10 +82,10 @@ class Link:
     async def ask(
         self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float
     ) -> tuple[bytes, Headers]:
-        """The first answer: its body and headers.
+        """Return the body and headers of the first reply.
 
         Raises:
-            NoResponders: nobody listens on the subject.
+            NoResponders: the subject has no subscriber.
             DeadlineExceeded: no answer in time.
         """
         async with aclosing(self.answers(subject, body, headers, idle_s=timeout_s)) as answers:
@@ -94,12 +94,12 @@ class Link:
     async def answers(
         self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float
     ) -> AsyncGenerator[tuple[bytes, Headers]]:
-        """The body and headers of all that comes, until the caller has heard enough.
+        """Yield the body and headers of each reply, until the caller stops reading.
 
         Raises:
-            NoResponders: nobody listens on the subject.
-            Unauthorized: this identity may not ask there.
-            DeadlineExceeded: nothing has come for `idle_s` seconds, or more than could be kept.
+            NoResponders: the subject has no subscriber.
+            Unauthorized: this identity may not publish to the subject.
+            DeadlineExceeded: nothing arrived for `idle_s` seconds, or the queue overflowed.
         """
         with self._asked(subject, body, headers) as inbox:
             answer = await inbox.next(idle_s)
@@ -120,14 +120,14 @@ class Link:
     async def collect(
         self, subject: str, body: bytes = b"", *, timeout_s: float, census: Census | None = None
     ) -> list[bytes]:
-        """All answers that come until it has been quiet for `QUIET_S`, or the time is over.
+        """Collect replies until none has arrived for `QUIET_S`, or until the timeout.
 
         Args:
-            census: takes the answers to a question to all agents. As long as it misses some, the time begins anew with
-                each answer.
+            census: counts the replies to a request to all agents. While replies are missing, each new reply restarts
+                the timeout.
 
         Raises:
-            Unauthorized: this identity may not ask there.
+            Unauthorized: this identity may not publish to the subject.
         """
         answers = await self._gather(subject, body, timeout_s, census)
         for _, headers in answers:
@@ -147,7 +147,7 @@ class Link:
                 left_s = timeout_s if more else deadline - loop.time()
                 answer = await inbox.next(min(left_s, QUIET_S) if answers and not more else left_s)
                 if answer is None:
-                    break  # the time is over: what has come is the answer
+                    break  # On a timeout, return what has arrived.
                 answers.append(answer)
                 if census is not None:
                     census.add(answer[0])
@@ -155,7 +155,7 @@ class Link:
 
     @contextmanager
     def _asked(self, subject: str, body: bytes, headers: Headers | None) -> Generator[Inbox]:
-        """Sends a request. What comes for it is in the inbox, until the block ends."""
+        """Send a request, and queue its replies until the block ends."""
         self._requests += 1
         reply = f"{self._inbox}.{self._requests}"
         inbox = Inbox()
@@ -168,24 +168,24 @@ class Link:
 
 
 def unfinished(idle_s: float) -> DeadlineExceeded:
-    """The error of an answer in parts that has begun, and then has not gone on for `idle_s` seconds."""
+    """Return the error for a streaming reply that started and then stalled for `idle_s` seconds."""
     return DeadlineExceeded(
         f"the answer has not ended, and nothing more came for {idle_s:g} s: ask for more with --timeout"
     )
 
 
 def own_name() -> str:
-    """A name that no other command has, which can't be guessed: answers come to it."""
+    """Return a unique and unguessable name for the command's inbox."""
     return f"cli-{os.getpid()}-{secrets.token_hex(8)}"
 
 
 def connect_s(transport: Transport) -> float:
-    """Seconds for a command to connect in."""
+    """Return the connection timeout for the transport, in seconds."""
     return START_S if transport.url.startswith("embedded:") else CONNECT_S
 
 
 def link_watcher() -> LinkWatcher:
-    """Says on standard error when the connection is lost, and when it is back."""
+    """Return a watcher that reports lost and restored connections on standard error."""
     was = [LinkState.CONNECTING]
 
     def watch(state: LinkState, why: str) -> None:
@@ -198,12 +198,12 @@ def link_watcher() -> LinkWatcher:
 
 @asynccontextmanager
 async def linked(url: str | None, realm: str, identity: NodeIdentity | None = None) -> AsyncGenerator[Link]:
-    """A link to a broker, closed at the end. Says on standard error when it is lost, and when it is back.
+    """Connect to a broker for the duration of the block. Report lost and restored connections on standard error.
 
     Args:
-        url: where the broker is.
+        url: the broker's address.
         realm: the realm's name.
-        identity: who to be.
+        identity: the identity to connect with.
 
     Raises:
         UnknownScheme, NotConnected, Unauthorized, ServerFailed, SubjectError.
@@ -212,7 +212,7 @@ async def linked(url: str | None, realm: str, identity: NodeIdentity | None = No
     name = own_name()
     transport = identity.connection(url) if identity else open_transport(url, name=name)
     if identity is not None:
-        name = f"{identity.node}.{name}"  # the broker lets it hear what is for its node only
+        name = f"{identity.node}.{name}"  # The broker delivers only subjects under the identity's node name.
     link = Link(transport, name, realm)
     await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
     try:
@@ -223,7 +223,7 @@ async def linked(url: str | None, realm: str, identity: NodeIdentity | None = No
 
 @asynccontextmanager
 async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
-    """A node without agents, for one command: in the realm of its words, or of the identity that they name."""
+    """Run a node without agents for one command, in the realm of its arguments or its identity."""
     logs.configure("error")
     realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
     node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)

@@ -1,6 +1,7 @@
-"""What answers to ``$SRV`` say: agents, and micro services of other frameworks. Pure.
+"""Parse and count the ``$SRV`` discovery replies of agents and of other NATS micro services.
 
-The JSON comes from other machines: what is missing or of the wrong kind is taken for absent.
+The JSON comes from other machines, so a field of the wrong type is treated as absent. This module does no I/O.
+
 Reference: nats-architecture-and-design, ADR-32 (Service API).
 """
 
@@ -16,12 +17,12 @@ from typing import Any, NamedTuple, cast
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """Something that a service can be asked.
+    """A request endpoint of a service.
 
     Attributes:
-        request, reply: full protobuf names, where it tells them.
-        service: whose it is.
-        frames: whether that is an agent of agentbus, which reads frames.
+        request, reply: the full protobuf type names, if the service reports them.
+        service: the name of the service.
+        frames: whether the service is an agentbus agent, which accepts frames.
     """
 
     name: str
@@ -35,15 +36,15 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Service:
-    """An agent as it tells of itself.
+    """An agent or another service, as it describes itself.
 
     Attributes:
-        framework: ``agentbus``, or empty for a service of another framework; then realm, node and state are, too.
+        framework: ``agentbus``, or empty for another framework. In that case, realm, node and state are empty, too.
         framework_version: the version of agentbus; empty before 0.2.0.
-        behaviors: name to what it is.
-        policies: how those that bid for jobs do so now, by name.
-        handled, failed, dropped, queued, restarts: counts since it began.
-        started: when, or None.
+        behaviors: the description of each behavior, by name.
+        policies: the current bidding policy of each behavior that bids for jobs.
+        handled, failed, dropped, queued, restarts: the counts since the service started.
+        started: the start time, if it is known.
     """
 
     id: str
@@ -66,13 +67,16 @@ class Service:
     started: datetime | None = None
 
     def uptime_s(self, now: datetime) -> float | None:
-        """Seconds since it began, by this machine's clock and its own."""
+        """Return the seconds since the service started. This compares the clocks of two machines."""
         return max(0.0, (now - self.started).total_seconds()) if self.started else None
 
 
 class Told(NamedTuple):
-    """Whose an answer is. `epoch`: of its node's life, as text. `agents`: how many agents of its node answer the same
-    question; 0 if it does not say."""
+    """The sender of a discovery reply.
+
+    `epoch` identifies the lifetime of its node. `agents` is the number of agents on that node that reply to the same
+    request, or 0 if it is unknown.
+    """
 
     id: str
     realm: str
@@ -82,7 +86,7 @@ class Told(NamedTuple):
 
 
 def read_told(answer: bytes) -> Told:
-    """Whose an answer is; what is missing is empty."""
+    """Identify the sender of a reply. Missing fields are empty."""
     body = _object(answer)
     metadata = _mapping(body, "metadata")
     realm, node, epoch = (_text(metadata, key) for key in ("realm", "node", "epoch"))
@@ -90,7 +94,7 @@ def read_told(answer: bytes) -> Told:
 
 
 def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[Service]:
-    """The services that answered, sorted by realm, name and node; each once."""
+    """Return each service that replied once, sorted by realm, name and node."""
     told = {body["id"]: body for body in map(_object, infos) if _text(body, "id")}
     counts = {body["id"]: body for body in map(_object, statistics) if _text(body, "id")}
     services = [_service(told.get(identity, {}), counts.get(identity, {})) for identity in {**told, **counts}]
@@ -198,7 +202,7 @@ def _moment(text: str) -> datetime | None:
 
 @dataclass(slots=True)
 class Roll:
-    """Of one life of a node: who has answered, by id, and how many agents it has."""
+    """The agents of one node process that have replied, by ID, and the number of agents that it hosts."""
 
     realm: str
     node: str
@@ -212,14 +216,18 @@ class Roll:
 
 
 class Census:
-    """The answers to one question."""
+    """Counts the replies to a request to all agents, to find out whether any are missing.
+
+    Each agent's reply includes the number of agents on its node. Services of other frameworks do not report this
+    number.
+    """
 
     def __init__(self) -> None:
         self.rolls: dict[tuple[str, str, str], Roll] = {}
         self._incomplete: set[tuple[str, str, str]] = set()
 
     def add(self, body: bytes) -> None:
-        """Takes an answer to ``$SRV``, of whatever framework."""
+        """Count a ``$SRV`` reply from any framework."""
         told = read_told(body)
         if told.agents:
             key = told.realm, told.node, told.epoch
@@ -230,12 +238,12 @@ class Census:
 
     @property
     def complete(self) -> bool:
-        """Whether all agents have answered of all nodes that are known."""
+        """Whether every agent of every known node has replied."""
         return not self._incomplete
 
 
 def gaps(censuses: Iterable[Census], realm: str | None) -> list[str]:
-    """What is missing, a line for each node; of one realm if it is named."""
+    """Return one line for each node with missing replies, optionally only for one realm."""
     worst: dict[tuple[str, str, str], Roll] = {}
     for census in censuses:
         for key, roll in census.rolls.items():

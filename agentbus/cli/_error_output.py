@@ -1,4 +1,4 @@
-"""How a command says that it failed: one line on standard error."""
+"""Report the failure of a command in one line on standard error."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from agentbus.observability._terminal import json_text, printable, printable_lin
 
 
 class UsageError(ConfigurationError):
-    """The command's words are wrong in a way that its parser can't see. Exit status 2."""
+    """The arguments are wrong in a way that argparse cannot detect. The exit status is 2."""
 
 
 EXTRAS = {
@@ -23,11 +23,11 @@ EXTRAS = {
     "pydantic_core": "models",
     "river": "detection",
 }
-"""Packages that are no dependencies, and the extra that brings each."""
+"""The optional packages, and the extra that installs each."""
 
 
 def not_installed(error: ModuleNotFoundError) -> ConfigurationError | None:
-    """The error to tell where a package of an extra is not installed; None for any other module."""
+    """Return the error for a missing package of an extra, or None for any other module."""
     package = (error.name or "").partition(".")[0]
     if package not in EXTRAS:
         return None

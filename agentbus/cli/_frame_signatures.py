@@ -1,6 +1,6 @@
-"""Who has signed a frame that is looked at: verified as a node of the realm would, and told whatever comes of it.
+"""Verify the signatures of captured frames, as a node of the realm would.
 
-Unlike a node, who looks on wants to see what is refused, too: the body of a frame is shown, and flagged.
+A node drops a frame that fails the check. Here, the frame is still shown, and is marked as refused.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Signature:
-    """What is known of who has sent something.
+    """The result of checking a frame's signature.
 
     Attributes:
         state: ``verified``, ``unsigned`` or ``refused``.
         why: why it was refused.
-        node, role, key: whom a verified one is by.
+        node, role, key: the signer of a verified frame.
     """
 
     state: str
@@ -36,12 +36,11 @@ class Signature:
     key: str = ""
 
     def as_json(self) -> dict[str, Any]:
-        """What there is of it."""
+        """Return the fields that are not empty."""
         told = {"state": self.state, "why": self.why, "node": self.node, "role": self.role, "key": self.key}
         return {name: value for name, value in told.items() if value}
 
     def as_text(self) -> str:
-        """On one line."""
         if self.state == "verified":
             return f"verified:{self.node}"
         return f"REFUSED ({self.why})" if self.why else self.state.upper()
@@ -51,11 +50,7 @@ UNSIGNED = Signature(state="unsigned")
 
 
 class Onlooker:
-    """Verifies what passes, with what an identity knows of its realm.
-
-    Args:
-        identity: whose.
-    """
+    """Verifies captured frames with the realm keys that an identity holds."""
 
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
@@ -64,15 +59,15 @@ class Onlooker:
         self._guard = self._made()
 
     def look(self, subject: str, body: bytes, reply: str, at_s: float) -> tuple[bytes, Signature]:
-        """The frame within a sealed one, as far as there is one, and who has signed it.
+        """Return the inner frame, if it can be extracted, and the result of the signature check.
 
         Args:
-            at_s: when it came, seconds since 1970.
+            at_s: the arrival time, in seconds since 1970.
         """
         if body[:2] != SEALED:
             return body, UNSIGNED
         self._at_s = at_s
-        if self._identity.credentials is not self._held:  # it was enrolled anew meanwhile, with newer issuers maybe
+        if self._identity.credentials is not self._held:  # A renewed enrolment may bring newer issuer keys.
             self._held = self._identity.credentials
             self._guard = self._made()
         sealed = body[2:]
@@ -81,12 +76,12 @@ class Onlooker:
             header, start = parsed(sealed)
             inner = sealed[start:]
             if header.durable:
-                reply = ""  # that it came with is where the broker says that it has stored it
+                reply = ""  # The reply subject of a durable event is only used for the broker's acknowledgement.
             _, opened = self._guard.open(sealed, subject=subject, reply=reply, ear="", durable=header.durable)
             frame = decode_frame(inner)
             names = {frame.source, *frame.sources}
             if (frame.source, frame.epoch) != (opened.source, opened.epoch) or not all(map(opened.speaks_as, names)):
-                raise Unauthorized(f"a frame by {opened.source!r} says that it is by another")
+                raise Unauthorized(f"a frame signed by {opened.source!r} claims to be from another sender")
             signer = decode_enrolment(header.enrolment[SIGNATURE_BYTES:])
         except (Unauthorized, SchemaMismatch) as error:
             return inner, Signature(state="refused", why=str(error))

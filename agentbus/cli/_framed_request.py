@@ -1,6 +1,6 @@
-"""A request in a frame, as agents send it: its agent hears when the command does not wait any more, and stops its work.
+"""Send a request in an agentbus frame, so that the agent cancels its work when the command stops waiting.
 
-The command's ``--timeout`` is the only limit to silence: an agent may compute for a while without a sign of life.
+Only the command's ``--timeout`` limits the wait, because an agent may compute for a while without sending a heartbeat.
 """
 
 from __future__ import annotations
@@ -22,19 +22,24 @@ from agentbus.transports._interface import LinkState
 from ._connection import connect_s, link_watcher, unfinished
 
 NAME = "agentbus-call"
-"""The requester's name where there is no identity. Each command has the same, so that a person's answer to the question
-of one counts for the same request by the next."""
+"""The requester's name if there is no identity.
+
+All commands use the same name, so that an approval given for one command's request also counts when the next command
+repeats that request.
+"""
 LONGEST_S = 86400.0
-"""Seconds for a whole answer. An agent of an earlier release gives no signs of life. It gets more than 5 s for its
-answer only if there is such a limit."""
+"""The time limit for a complete reply, in seconds.
+
+Agents of earlier releases send no heartbeats. They get more than 5 s to reply only if the request has such a limit.
+"""
 
 
 class Asker(Node):
-    """The node of a command that asks. It says on standard error when it is cut off.
+    """The node from which a command sends requests. It reports a lost connection on standard error.
 
     Args:
-        arguments: of the command.
-        name: the requester's, where there is no identity.
+        arguments: the command's parsed arguments.
+        name: the requester's name if there is no identity.
     """
 
     def __init__(self, arguments: Namespace, name: str = NAME) -> None:
@@ -49,14 +54,14 @@ class Asker(Node):
 
 
 class _Request(StreamingCall):
-    """Silence does not end it."""
+    """A streaming call that does not fail when heartbeats are missing."""
 
     strict = False
 
 
 @asynccontextmanager
 async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[Asker]:
-    """A node to ask by, stopped at the end. Raises as `Node.start`."""
+    """Run a requester node for the duration of the block. Raises the errors of `Node.start`."""
     logs.configure("error")
     node = Asker(arguments, name)
     await node.start(timeout_s=connect_s(node.transport))
@@ -69,15 +74,15 @@ async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[Asker]
 async def parts_of(
     node: Asker, request: Message, reply: type[Message], agent: str, where: str, timeout_s: float
 ) -> AsyncGenerator[Message]:
-    """The parts of the answer to a request; a whole answer is one. If the reader leaves, the agent's work ends.
+    """Yield the chunks of the reply. A plain reply is one chunk. Closing the generator cancels the agent's work.
 
     Args:
-        agent: who is asked; empty for any.
-        where: where it is asked, for errors.
-        timeout_s: the longest time without a part.
+        agent: the agent to ask, or an empty string for any agent.
+        where: the destination, for error messages.
+        timeout_s: the longest wait for the next chunk.
 
     Raises:
-        DeadlineExceeded, NoResponders, and what the agent answers with.
+        DeadlineExceeded, NoResponders, or the error that the agent replies with.
     """
     port = node.port
 
@@ -95,14 +100,14 @@ async def parts_of(
 
 
 async def _next(answer: Answer[Message], timeout_s: float, late: DeadlineExceeded) -> Message | None:
-    """The next part; None after the last. Raises `late` if there is none in time."""
+    """Return the next chunk, or None after the last. Raises `late` on a timeout."""
     part: Message | None = None
     with suppress(StopAsyncIteration):
         limit = asyncio.timeout(timeout_s)
         try:
             async with limit:
                 part = await anext(answer)
-        except TimeoutError:  # a `DeadlineExceeded` of the answer, too
+        except TimeoutError:  # This also catches a `DeadlineExceeded` from the reply.
             if limit.expired():
                 raise late from None
             raise

@@ -1,4 +1,4 @@
-"""Reads the whole input of ``call`` and ``load``, up to a limit."""
+"""Read the complete input of ``call`` and ``load``, up to a size limit."""
 
 from __future__ import annotations
 

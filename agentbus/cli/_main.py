@@ -1,6 +1,7 @@
-"""Which commands there are, and how each is run: its words parsed, its errors told in one line.
+"""The table of commands, and the entry point that parses arguments and reports errors.
 
-Exit status: 0 done; 1 an `AgentBusError`; 2 wrong usage; 130 Ctrl-C; 141 nobody reads the output any more.
+The exit status is 0 on success, 1 for an `AgentBusError`, 2 for wrong usage, 130 after Ctrl-C, and 141 if standard
+output was closed.
 """
 
 from __future__ import annotations
@@ -19,31 +20,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 COMMANDS = {
-    "new": "write a project to start from: an agent and its tests",
-    "demo": "run a demo: agents watch telemetry, repair their network, learn, or talk",
-    "run": "host agents until SIGTERM or Ctrl-C",
+    "new": "create a starter project with an agent and its tests",
+    "demo": "run a demo: anomaly detection, self-healing, learning or a team of agents",
+    "run": "run agents until SIGTERM or Ctrl-C",
     "server": "run a nats-server in the foreground",
-    "realm": "make a realm, where the broker knows who is who; change its keys",
-    "identity": "make identities, have them enrolled, change and revoke them",
-    "ps": "show who is there: agents, their rates and failures",
-    "members": "show which nodes are alive, and which are not",
-    "doctor": "list what a realm still lacks after an upgrade, each with its remedy",
-    "heal": "show what was done about faults, or what would be",
-    "dead": "show durable events that were given up, and give them back",
-    "approve": "show the calls that wait for a person, and say yes or no",
-    "budget": "show what language models have cost, and free what was reserved",
-    "session": "show and delete what agents remember of their conversations",
-    "learning": "list the saved runs of federated learning, and give up a run",
-    "audit": "verify, prove and show a log that can't be rewritten",
-    "why": "show what caused a message, or who did a job, and why",
-    "call": "ask an agent, in JSON",
-    "load": "test how many messages agents can take",
-    "tap": "show messages as they travel",
-    "content": "keep files of any size, share them and get them",
-    "detect": "score the records of a file: which are abnormal",
-    "proto": "compile .proto files to Python, or write those of agents",
+    "realm": "create and manage a secure realm, in which every node has an identity",
+    "identity": "create, enroll, rotate and revoke the identities of nodes",
+    "ps": "list the running agents with their message rates and failures",
+    "members": "list the nodes and show which of them are alive",
+    "doctor": "check a realm after an upgrade, and show how to fix each problem",
+    "heal": "show the self-healing log, or preview the response to a fault",
+    "dead": "list, retry and delete dead letters (durable events that failed)",
+    "approve": "list the calls that need human approval, and approve or reject them",
+    "budget": "show the spending on language models, and release stale reservations",
+    "session": "list, show and delete the stored conversations of agents",
+    "learning": "list the saved runs of federated learning, or drop a run",
+    "audit": "verify and read a tamper-evident audit log",
+    "why": "trace the causes of a message, or show how a job was awarded",
+    "call": "send a JSON request to an agent and print the reply",
+    "load": "run a load test against agents",
+    "tap": "print messages live as they pass through the broker",
+    "content": "store, share and download files of any size",
+    "detect": "score the rows of a CSV file for anomalies",
+    "proto": "compile .proto files to Python, or export the message types of agents",
 }
-"""Every command and what it does. A new one is one line here and a module of its name in `commands`."""
+"""The summary of each command. To add a command, add a line here and a module ``_NAME`` in `commands`."""
 
 INTERRUPTED = 130
 UNREAD = 141
@@ -51,7 +52,7 @@ UNREAD = 141
 USAGE = "agentbus [--help] [--version] COMMAND ..."
 _OVERVIEW = """usage: {usage}
 
-Networks of agents over NATS.
+Run, call and inspect networks of agents that communicate over NATS.
 
 options:
   -h, --help  show this help message and exit
@@ -60,19 +61,21 @@ options:
 commands:
 {commands}
 
-'agentbus COMMAND --help' tells more of one. AGENTBUS_URL says where the broker is, unless --url does; by default it is
-the nats-server that the programs of this user share, started when it is needed. AGENTBUS_IDENTITY names an identity's
-file, unless --identity does: it says who to be, in which realm, and where that is. A TIME is in seconds, or has a
-unit: 500ms, 30s, 5m, 1h or 7d.
+Run 'agentbus COMMAND --help' for the options of a command.
+
+Commands connect to the broker given by --url or AGENTBUS_URL. The default is
+a local nats-server, which starts on demand and is shared by your programs.
+In a secure realm, give an identity file with --identity or AGENTBUS_IDENTITY.
+A TIME is a number of seconds, or has a unit: 500ms, 30s, 5m, 1h or 7d.
 """
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Runs the command that `words` say, by default the process's; returns the exit status."""
+    """Run the command in `words`, which defaults to the process's arguments, and return the exit status."""
     words = sys.argv[1:] if words is None else words
     for stream in (sys.stdout, sys.stderr):
         if reconfigure := getattr(stream, "reconfigure", None):
-            reconfigure(errors="backslashreplace")  # a name that the terminal's encoding lacks is no reason to fail
+            reconfigure(errors="backslashreplace")  # Do not fail on a name that the terminal cannot encode.
     try:
         return _guarded(words)
     except KeyboardInterrupt:
@@ -93,7 +96,7 @@ def _guarded(words: Sequence[str]) -> int:
             return 0
         execute, arguments = parse(words)
         status = execute(arguments)
-    except SystemExit as ended:  # argparse: help was shown, or wrong usage told
+    except SystemExit as ended:  # argparse has printed the help or a usage error.
         status = ended.code if isinstance(ended.code, int) else 1
     except (AgentBusError, ModuleNotFoundError) as error:
         told = error if isinstance(error, AgentBusError) else not_installed(error)
@@ -103,13 +106,13 @@ def _guarded(words: Sequence[str]) -> int:
             print_traceback(error)
         report(told, as_json="--json" in words)
         status = 2 if isinstance(error, UsageError) else 1
-    sys.stdout.flush()  # here, where a reader that has gone is not an error
+    sys.stdout.flush()  # Flush here, where the caller handles a broken pipe.
     return status
 
 
 def parse(words: Sequence[str]) -> tuple[Callable[[Namespace], int], Namespace]:
-    """The command's function and its arguments. Only that command's module is imported."""
-    from argparse import ArgumentParser
+    """Return the command's function and its parsed arguments. Only that command's module is imported."""
+    from argparse import ArgumentParser, RawDescriptionHelpFormatter
     from importlib import import_module
 
     from ._common_options import settle
@@ -119,24 +122,36 @@ def parse(words: Sequence[str]) -> tuple[Callable[[Namespace], int], Namespace]:
         if hint := meant(name, COMMANDS):
             raise UsageError(f"there is no command {name!r}{hint}")
         _words().parse_args(words)
-        raise UsageError("which command? See agentbus --help")
+        raise UsageError("no command was given. See agentbus --help")
     command, rest = import_module(f"agentbus.cli.commands._{name}"), words[1:]
     if rest and rest[0] in getattr(command, "MORE", ()):
         name, rest = f"{name} {rest[0]}", rest[1:]
         command = import_module(f"agentbus.cli.commands._{name.replace(' ', '_')}")
-    description = command.__doc__ or name
-    summary, _, more = description.strip().partition("\n")
-    parser = ArgumentParser(prog=f"agentbus {name}", description=" ".join([summary, *more.split()]), allow_abbrev=False)
+    parser = ArgumentParser(
+        prog=f"agentbus {name}",
+        description=_wrapped(command.__doc__ or name),
+        formatter_class=RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
     command.configure(parser)
-    parser.add_argument("--json", action="store_true", help="for programs: JSON, one object a line")
+    parser.add_argument("--json", action="store_true", help="print JSON, one object per line")
     parser.add_argument("--debug", action="store_true", help="show the traceback of an error")
     arguments = parser.parse_args(rest)
     settle(arguments)
     return command.execute, arguments
 
 
+def _wrapped(description: str) -> str:
+    """Wrap each paragraph to the terminal's width. By default, argparse would join the paragraphs."""
+    from shutil import get_terminal_size
+    from textwrap import fill
+
+    width = max(20, get_terminal_size().columns - 2)
+    return "\n\n".join(fill(paragraph, width, break_on_hyphens=False) for paragraph in description.split("\n\n"))
+
+
 def _told_at_once(words: Sequence[str]) -> str:
-    """What is said without a parser, whose import takes longer than all else: the overview and the version."""
+    """Return the overview or the version without importing argparse, or an empty string for other arguments."""
     match words[:1]:
         case ["--help" | "-h"]:
             listed = "\n".join(f"  {name:<8} {summary}" for name, summary in COMMANDS.items())
@@ -148,7 +163,7 @@ def _told_at_once(words: Sequence[str]) -> str:
 
 
 def _words() -> ArgumentParser:
-    """The parser of words that begin with no command: it says what is wrong with them."""
+    """Return a parser that reports the error for arguments that do not start with a command."""
     from argparse import SUPPRESS, ArgumentParser
 
     parser = ArgumentParser(prog="agentbus", usage=USAGE, add_help=False, allow_abbrev=False)
@@ -158,7 +173,7 @@ def _words() -> ArgumentParser:
 
 
 def _stop_writing() -> None:
-    """Whoever read has gone: lets Python flush into nothing, instead of complaining at the exit."""
+    """Redirect closed output streams to the null device, so that Python does not report an error at exit."""
     nothing = os.open(os.devnull, os.O_WRONLY)
     for stream in (sys.stdout, sys.stderr):
         try:

@@ -1,4 +1,10 @@
-"""What a tapped message says: frames opened, known types decoded, unknown ones as far as their bytes tell. Pure."""
+"""Decode captured messages for display. This module does no I/O.
+
+Frames are unpacked, and known types are converted to JSON. A message of an unknown type is shown as the numbers, wire
+types and values of its fields.
+
+Reference: protobuf.dev, "Encoding".
+"""
 
 from __future__ import annotations
 
@@ -23,16 +29,16 @@ if TYPE_CHECKING:
 
 
 Field = tuple[int, str, int | float | str]
-"""Number, kind (``varint``, ``fixed64``, ``fixed32``, ``text``, ``bytes``) and value: bytes as hex digits."""
+"""A field's number, kind (``varint``, ``fixed64``, ``fixed32``, ``text`` or ``bytes``) and value. Bytes are in hex."""
 Fields = list[Field]
 
 MAX_FIELDS = 64
-"""More fields than that are not listed."""
+"""The maximum number of fields that are listed."""
 _SHOWN = 64
 
 
 def fields_of(body: bytes) -> Fields | None:
-    """The fields of a message, the first `MAX_FIELDS`; None for bytes that are no message."""
+    """Return the first `MAX_FIELDS` fields of a message, or None if the bytes are not protobuf."""
     fields: Fields = []
     at = 0
     while at < len(body):
@@ -83,12 +89,12 @@ def _bytes(content: bytes) -> tuple[str, str]:
 
 
 def _float(value: float) -> float | str:
-    """JSON has no word for what is not finite."""
+    """Convert NaN and infinity to strings, because JSON cannot represent them."""
     return value if math.isfinite(value) else str(value)
 
 
 def _varint(body: bytes, at: int) -> tuple[int, int] | None:
-    """A varint's value and where it ends; None when it is cut off or longer than 10 bytes."""
+    """Return a varint's value and end offset, or None if it is truncated or longer than 10 bytes."""
     value = shift = 0
     for index in range(at, min(at + 10, len(body))):
         value |= (body[index] & 0x7F) << shift
@@ -99,29 +105,29 @@ def _varint(body: bytes, at: int) -> tuple[int, int] | None:
 
 
 SHOWN_BYTES = 32
-"""Of bytes that can't be decoded, so many are shown."""
+"""The number of bytes that are shown of an undecodable message."""
 _OWN = "agentbus.wire.v1."
-"""What the types of agentbus itself begin with. Their names are shown where the subject does not say them."""
+"""The prefix of the built-in types. Their names are shown if the subject does not contain them."""
 _END = full_name(LastPart)
 _TYPE_AT = {"ev": 2, "log": 2, "dead": 2, "to": 3, "any": 2, "all": 2}
-"""Which token of a subject is the type, by the subject's second token."""
+"""The index of the subject token that holds the type, by the subject's second token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """One message that passed.
+    """One captured message, decoded as far as possible.
 
     Attributes:
-        type: full protobuf name; empty when nothing says it.
-        id: ``sender:epoch:sequence``; empty for a foreign client's.
-        answers: in a reply, the sequence number of the request; 0 where nothing says it.
-        part: the number of a part, of an answer in parts; 0 for other messages.
-        parts: at the end of such an answer, how many parts there were; else None.
-        message: the JSON mapping, or the text; None when it can't be decoded.
-        fields: of a type that is not known: number, kind and value of each field; None if the bytes are no message.
+        type: the full protobuf name, or empty if it is unknown.
+        id: ``sender:epoch:sequence``, or empty for a message from a plain NATS client.
+        answers: for a reply, the sequence number of the request, or 0 if it is unknown.
+        part: the chunk number in a streaming reply, or 0 for other messages.
+        parts: the total number of chunks at the end of a streaming reply, and otherwise None.
+        message: the JSON value or the text, or None if the message cannot be decoded.
+        fields: for an unknown type, the number, kind and value of each field. None if the bytes are not protobuf.
         note: why it was not decoded.
         body: the bytes of the message, without its frame.
-        signature: what is known of who has sent it; None where nobody looked.
+        signature: the result of the signature check, or None if there was no check.
     """
 
     subject: str
@@ -141,7 +147,7 @@ class Seen:
     signature: Signature | None = None
 
     def as_json(self) -> dict[str, Any]:
-        """All of it that there is, for `json.dumps`."""
+        """Return all available fields for JSON output."""
         said: dict[str, Any] = {"subject": self.subject, "type": self.type, "source": self.source, "id": self.id}
         said |= {"time_us": self.time_us, "answers": self.answers, "part": self.part}
         said |= {"reply": self.reply, "headers": dict(self.headers or {})}
@@ -160,7 +166,7 @@ class Seen:
         return said
 
     def as_text(self) -> str:
-        """What the message says, on one line."""
+        """Format the message on one line."""
         to = f" to request {self.answers}" if self.answers else ""
         if self.parts is not None:
             return f"end of the answer{to}, parts: {self.parts}"
@@ -187,10 +193,10 @@ def open_body(
     known: KnownTypes,
     look: Callable[[str, bytes, str], tuple[bytes, Signature]] | None = None,
 ) -> list[Seen]:
-    """The messages in what a subscriber got; never raises for what is wrong with them.
+    """Decode the messages in a received body. Invalid input never raises an exception.
 
     Args:
-        look: opens a sealed frame, given its subject, bytes and reply subject, and says who has signed it.
+        look: unpacks and verifies a signed frame, given its subject, bytes and reply subject.
     """
     if look is None:
         return _opened(subject, body, reply, headers, known)
@@ -213,7 +219,7 @@ def _opened(subject: str, body: bytes, reply: str, headers: Headers | None, know
 
 
 def type_in(subject: str) -> str:
-    """The type that a realm's subject says, or empty."""
+    """Return the type name in an agentbus subject, or an empty string."""
     tokens = subject.split(".")
     at = _TYPE_AT.get(tokens[1], 0) if len(tokens) > 1 else 0
     return type_name(tokens[at]) if 0 < at < len(tokens) else ""
@@ -282,7 +288,7 @@ def _undecoded(subject: str, note: str, body: bytes, *, reply: str, headers: Hea
 
 
 def as_text(body: bytes) -> object:
-    """The value of a JSON text, or the text itself; None for bytes that are neither."""
+    """Return the body as a JSON value or as text, or None if it is neither."""
     try:
         text = body.decode()
     except UnicodeDecodeError:

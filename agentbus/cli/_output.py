@@ -1,4 +1,4 @@
-"""What a command prints: JSON lines for programs, a table for people; plain and aligned where there is no terminal."""
+"""Print the output of commands as JSON lines or as tables. Tables are plain aligned text outside a terminal."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NAME_COLUMNS = frozenset({"NAME", "ID", "AGENT", "NODE", "SESSION", "RUN", "BUD
 
 
 def on_terminal() -> bool:
-    """Whether a person reads standard output."""
+    """Return whether standard output is a terminal."""
     return sys.stdout.isatty()
 
 
@@ -39,22 +39,22 @@ def styled(text: str) -> None:
 
 
 def note(text: str) -> None:
-    """One line to standard error: not data."""
+    """Print a line that is not data to standard error."""
     print(printable(text), file=sys.stderr, flush=True)
 
 
 def record(values: Mapping[str, Any]) -> None:
-    """One object, in JSON on one line."""
+    """Print one JSON object on one line."""
     print(json_text(values, ensure_ascii=True), flush=True)
 
 
 def compact(value: object) -> str:
-    """A JSON value for a person's eye, on one line."""
+    """Format a JSON value on one line, without escaping non-ASCII characters."""
     return json_text(value)
 
 
 def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> None:
-    """A table; the columns that `numbers` names stand to the right."""
+    """Print a table. The columns named in `numbers` are right-aligned."""
     if on_terminal():
         Console().print(rich_table(columns, rows, numbers))
         return
@@ -62,7 +62,7 @@ def table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> No
 
 
 def plain_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> str:
-    """The table in aligned columns, a row a line, for `grep` and `awk`; an empty cell is a dash."""
+    """Format a table with one line per row, for `grep` and `awk`. An empty cell becomes a dash."""
     cells = [list(columns), *([cell or "-" for cell in _filtered(columns, row)] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     right = [name in numbers for name in columns]
@@ -78,13 +78,13 @@ def plain_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ())
 
 
 def rich_table(columns: Sequence[str], rows: Rows, numbers: Sequence[str] = ()) -> Table:
-    """The table for a terminal."""
+    """Build the table for a terminal."""
 
     made = Table(box=SIMPLE_HEAD, pad_edge=False)
     for name in columns:
         made.add_column(name, justify="right" if name in numbers else "left", overflow="fold")
     for row in rows:
-        made.add_row(*map(Text, _filtered(columns, row)))  # Text: a name may hold what looks like markup
+        made.add_row(*map(Text, _filtered(columns, row)))  # `Text` prevents names from being read as markup.
     return made
 
 
@@ -97,11 +97,11 @@ def _filtered(columns: Sequence[str], row: Sequence[str]) -> list[str]:
 
 
 class Screen:
-    """Shows one table again and again.
+    """Shows a table repeatedly. On a terminal, each table replaces the previous one.
 
     Args:
         columns, numbers: see `table`.
-        live: it will be renewed.
+        live: whether the table will be refreshed.
     """
 
     def __init__(self, columns: Sequence[str], numbers: Sequence[str], *, live: bool) -> None:
@@ -121,12 +121,12 @@ class Screen:
         self._exit.close()
 
     def records(self, records: Iterable[Mapping[str, Any]]) -> None:
-        """Prints objects instead, one a line."""
+        """Print JSON objects instead of a table, one per line."""
         for values in records:
             record(values)
 
     def rows(self, rows: Rows) -> None:
-        """Shows the table with these rows."""
+        """Show the table with these rows."""
         if not self._in_place:
             if self._shown:
                 line("")

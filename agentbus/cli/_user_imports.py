@@ -1,4 +1,4 @@
-"""Importing what the command's words name, with errors that say what is there instead."""
+"""Import the modules that the user names on the command line, with helpful errors."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from ._common_options import look_here_too
 
 
 def module_of(name: str) -> str:
-    """The module's name where a file is named, or else `name` itself."""
+    """Convert a file path to a module name. Return any other name unchanged."""
     return name.removesuffix(".py").strip("./").replace("/", ".") if name.endswith(".py") or "/" in name else name
 
 
 def check_here(module: ModuleType) -> None:
-    """Raises `AgentNotFound` when another module took the place of the file of that name in this folder."""
+    """Raise `AgentNotFound` if another module shadows the file of the same name in the working directory."""
     own, file = Path(*module.__name__.split(".")).with_suffix(".py"), getattr(module, "__file__", None)
     if own.exists() and not (file and own.samefile(file)):
         where = file or "part of Python"
@@ -27,10 +27,10 @@ def check_here(module: ModuleType) -> None:
 
 
 def import_here(name: str) -> ModuleType:
-    """The module of that name; the working folder is looked through, too.
+    """Import a module. The working directory is searched, too.
 
     Raises:
-        AgentNotFound: no such module, or importing it fails; the text has the reason.
+        AgentNotFound: the module does not exist, or importing it fails. The message gives the reason.
     """
     if name != (dotted := module_of(name)):
         raise AgentNotFound(f"{name!r} is a file: write the module's name, {dotted!r}")
@@ -40,7 +40,7 @@ def import_here(name: str) -> ModuleType:
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
-        if isinstance(error, AgentBusError):  # it names what brings the module
+        if isinstance(error, AgentBusError):  # This error already names the missing extra.
             raise
         if error.name and (name == error.name or name.startswith(f"{error.name}.")):
             raise AgentNotFound(

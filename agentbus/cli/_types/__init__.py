@@ -1,1 +1,1 @@
-"""The implementation of ``agentbus types``."""
+"""The message types that commands need in order to convert between JSON and protobuf."""

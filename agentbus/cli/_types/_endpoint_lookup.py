@@ -1,4 +1,4 @@
-"""Where a request goes: found in what the agents say of themselves, or made of the names given."""
+"""Find the endpoint for a request through discovery, and load its message types."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ from ._registry import KnownTypes, only
 from ._type_descriptions import described_by, learn_signed
 
 DISCOVERY_S = 1.0
-"""Seconds in which agents must say what they answer."""
-_KNOW = "say --import MODULE, --descriptors FILE or --proto DIR"
+"""Seconds to wait for discovery replies."""
+_KNOW = "give --import MODULE, --descriptors FILE or --proto DIR"
 
 
 async def find_endpoint(
     link: Link, known: KnownTypes, realm: str, agent: str, kind: str, *, untold: bool = True
 ) -> Endpoint:
-    """The endpoint that answers `kind`.
+    """Return the endpoint that handles `kind`.
 
     Args:
-        agent: empty for any.
+        agent: the agent's name, or an empty string for any agent.
         kind: a full or short type name, or the name of an endpoint.
-        untold: an endpoint is made of the names given when nobody tells of one.
+        untold: whether to build an endpoint from the given names if discovery finds no agent.
 
     Raises:
-        NoResponders: no such agent is there.
-        AgentNotFound: it answers no such type; the text has those that it does.
-        UsageError: several types are called so.
-        SubjectError: the agent's name can't be one.
+        NoResponders: the agent is not running.
+        AgentNotFound: the agent does not handle the type. The message lists the types that it handles.
+        UsageError: the type name is ambiguous.
+        SubjectError: the agent's name is invalid.
     """
     subject = f"$SRV.INFO.{check_name(agent, 'agent')}" if agent else "$SRV.INFO"
     there = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
@@ -46,7 +46,7 @@ async def find_endpoint(
         if endpoint.request == by_type if by_type else endpoint.name == kind:
             return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
     full_name = known.named(kind) or (kind if "." in kind else "")
-    if untold and full_name and not there:  # who may not ask $SRV may still ask the agent
+    if untold and full_name and not there:  # An identity that may not use $SRV may still call the agent.
         subjects = Subjects(realm)
         where = subjects.agent(agent, full_name) if agent else subjects.any(full_name)
         return Endpoint(name=kind, subject=check_subject(where), request=full_name)
@@ -59,7 +59,7 @@ async def find_endpoint(
 
 
 def _of_realm(services: list[Service], realm: str) -> list[Service]:
-    """Services of other frameworks are in no realm, and so in each."""
+    """Filter by realm. Services of other frameworks have no realm, so they always match."""
     return [service for service in services if service.realm in ("", realm)]
 
 
@@ -77,7 +77,7 @@ async def _absent(link: Link, realm: str, agent: str) -> str:
 
 
 def link_of(node: Node, arguments: Namespace) -> Link:
-    """A link on a node's connection. With an identity, the broker lets it hear what is for its node only."""
+    """Wrap a node's connection. With an identity, the inbox must be under the node's name to receive replies."""
     name = own_name() if arguments.identity is None else f"{node.name}.{own_name()}"
     return Link(node.transport, name, arguments.realm)
 
@@ -85,14 +85,14 @@ def link_of(node: Node, arguments: Namespace) -> Link:
 async def endpoint_of(
     node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
 ) -> Endpoint:
-    """The endpoint that answers `kind`; its types are in `known` afterwards, if they can be had.
+    """Return the endpoint that handles `kind`, and add its types to `known` if they are available.
 
     Args:
-        agent: empty for any.
-        check: is called with the full name of the request's type if that is known. It may raise.
+        agent: the agent's name, or an empty string for any agent.
+        check: called with the full name of the request type, if that type is known. It may raise.
 
     Raises:
-        What `find_endpoint` does. With an identity: UsageError, AgentNotFound: a type is not known.
+        The errors of `find_endpoint`. With an identity, also `UsageError` or `AgentNotFound` for an unknown type.
     """
     if arguments.identity is not None:
         return await _signed(node, arguments, known, agent, kind, check)
@@ -100,7 +100,7 @@ async def endpoint_of(
     endpoint = await find_endpoint(link, known, arguments.realm, agent, kind)
     who = agent or endpoint.service
     if who and (known.get(endpoint.request) is None or known.get(endpoint.reply) is None):
-        with suppress(AgentBusError):  # an agent in another language, say: it checks the JSON itself
+        with suppress(AgentBusError):  # An agent in another language, for example, checks the JSON itself.
             files = await described_by(link, arguments.realm, who)
             known.add_set(files.SerializeToString(), f"what agent {who!r} describes")
     if known.get(endpoint.request) is not None:
@@ -111,11 +111,11 @@ async def endpoint_of(
 async def _signed(
     node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
 ) -> Endpoint:
-    """The same for signed requests.
+    """Find the endpoint for a signed request.
 
-    What the JSON means is said by types that are known here, or that the agent describes in a signed answer. Discovery
-    is not signed: another node could give a field another meaning there. It is asked for no more than the type of the
-    reply, which the agent's signed answer has to be of.
+    Discovery is not signed, so another node could use it to change the meaning of a field. The JSON is therefore parsed
+    only with local types, or with types that the agent describes in a signed reply. Discovery supplies only the name of
+    the reply type, which the agent's signed reply must match.
     """
     if known.named(kind) is None and agent:
         await learn_signed(node, known, agent)

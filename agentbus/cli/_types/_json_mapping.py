@@ -1,4 +1,4 @@
-"""Right JSON for a message type, as a word of a shell's: errors show it."""
+"""Additions to protobuf's JSON mapping: example JSON for error messages, and a stable order of map entries."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from agentbus.observability._terminal import json_text, shell_word
 
 FIELDS = 5
-"""Fields that an example has at most."""
+"""The maximum number of fields in an example."""
 DEPTH = 2
-"""Messages in messages are shown so deep."""
+"""The maximum nesting depth of an example."""
 
 _NUMBERS = dict.fromkeys(("Int32", "Int64", "UInt32", "UInt64"), 1) | dict.fromkeys(("Float", "Double"), 1.5)
 _WRAPPED: dict[str, object] = {"String": "text", "Bytes": "dGV4dA==", "Bool": True, **_NUMBERS}
@@ -31,18 +31,18 @@ _WELL_KNOWN: dict[str, object] = {
     "google.protobuf.Timestamp": "2030-12-31T12:00:00Z",
     "google.protobuf.Value": "text",
 }
-"""What is no object of its fields in JSON."""
+"""Examples of the types whose JSON form is not an object of their fields."""
 
 
 def example(kind: Descriptor, given: object = None) -> str:
-    """JSON of that type, between the quotes that a shell needs.
+    """Return example JSON for a type, quoted for a shell.
 
     Args:
         kind: the type.
-        given: what was written instead; a text that is meant is used.
+        given: the user's invalid input. If it can serve as a string value, the example uses it.
     """
     if kind.full_name.startswith("google.protobuf.") and isinstance(given, dict):
-        given = cast("dict[str, object]", given).get("value")  # as of a message with that field
+        given = cast("dict[str, object]", given).get("value")  # The user may have wrapped the value in an object.
     if kind.full_name == "google.protobuf.StringValue" and isinstance(given, str | int | float):
         return shell_word(json_text(str(given)))
     return shell_word(json_text(_message(kind, DEPTH)))
@@ -78,7 +78,7 @@ def _plain(field: FieldDescriptor) -> object:
 
 
 def in_order(kind: type[Message], payload: bytes, value: object) -> object:
-    """The JSON value of a message of that type, with its maps in the order of the payload."""
+    """Return the JSON value with its map entries in payload order. Protobuf returns them in a random order."""
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
     if not isinstance(value, dict) or not _has_maps(descriptor):
         return cast("object", value)
@@ -103,7 +103,7 @@ def in_order(kind: type[Message], payload: bytes, value: object) -> object:
 
 @lru_cache(maxsize=1024)
 def _has_maps(descriptor: Descriptor) -> bool:
-    """Whether a message of the type has maps to order, its parts included. Types of protobuf's own have other JSON."""
+    """Return whether the type or a nested type has a map. Well-known types are skipped, as their JSON differs."""
     found, waiting = {descriptor}, [descriptor]
     while waiting:
         for field in waiting.pop().fields:
@@ -118,14 +118,14 @@ def _has_maps(descriptor: Descriptor) -> bool:
 
 
 def _parts(payload: bytes) -> Iterator[tuple[int, bytes]]:
-    """The fields that have bytes, by number, in their order."""
+    """Yield the number and bytes of each length-delimited field, in order."""
     for field in UnknownFieldSet(Empty.FromString(payload)):
         if isinstance(field.data, bytes):
             yield field.field_number, field.data
 
 
 def _key(entry: type[Message], body: bytes) -> str:
-    """The key of a map's entry, as JSON has it."""
+    """Return the key of a map entry in its JSON form."""
     told = json_format.MessageToDict(entry.FromString(body), always_print_fields_with_no_presence=True)
     key = told["key"]
     return str(key).lower() if isinstance(key, bool) else str(key)

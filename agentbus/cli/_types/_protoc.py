@@ -1,4 +1,4 @@
-"""Running protoc: where it is, what it makes of a folder of .proto files, and whether that can run here."""
+"""Find and run protoc, and check that the generated code works with the installed protobuf."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from google.protobuf import runtime_version
 from agentbus.errors import AgentNotFound, ConfigurationError
 
 PROTOC_S = 120.0
-"""Seconds that one run of protoc may take."""
+"""The time limit for one run of protoc, in seconds."""
 _GENERATED_BY = re.compile(r"^# Protobuf Python Version: (\d+)\.(\d+)\.(\d+)(\S*)", re.MULTILINE)
 
 
 def find_protoc() -> Sequence[str]:
-    """How to call protoc: the one beside this Python, one on the path, or grpcio-tools'.
+    """Return the command for protoc. Search next to this Python, then on the path, and then in grpcio-tools.
 
     Raises:
-        AgentNotFound: there is none.
+        AgentNotFound: protoc is not installed.
     """
     beside = shutil.which("protoc", path=str(Path(sys.executable).parent))
     found = beside or shutil.which("protoc")
@@ -34,13 +34,13 @@ def find_protoc() -> Sequence[str]:
         return [found]
     if find_spec("grpc_tools"):
         return [sys.executable, "-m", "grpc_tools.protoc"]
-    raise AgentNotFound("there is no protoc: pip install 'agentbus-network[proto]' brings one")
+    raise AgentNotFound("there is no protoc. Install it with pip install 'agentbus-network[proto]'")
 
 
 def proto_files(folder: Path) -> list[str]:
-    """The .proto files in and below a folder, relative to it. Raises `AgentNotFound` when there are none."""
+    """Return the relative paths of all .proto files below a folder. Raises `AgentNotFound` if there are none."""
     if not folder.is_dir():
-        raise AgentNotFound(f"{str(folder)!r} is not a folder: name the one that your .proto packages begin in")
+        raise AgentNotFound(f"{str(folder)!r} is not a folder. Give the root folder of your .proto packages")
     files = sorted(path.relative_to(folder).as_posix() for path in folder.rglob("*.proto") if path.is_file())
     if not files:
         raise AgentNotFound(f"no .proto files in {str(folder)!r}")
@@ -48,14 +48,14 @@ def proto_files(folder: Path) -> list[str]:
 
 
 def compile_python(folder: Path, out: Path) -> list[Path]:
-    """Compiles all .proto files of `folder` to Python and stubs below `out`; returns the files written, relative to it.
+    """Compile the .proto files in `folder` to Python modules and stubs, and return their paths relative to `out`.
 
-    Nothing is written unless all of it compiles and can run on the protobuf installed. Folders of packages get an
-    ``__init__.py`` where they have none.
+    Nothing is written unless every file compiles and works with the installed protobuf. Package folders get an
+    ``__init__.py`` if they lack one.
 
     Raises:
-        AgentNotFound: no protoc, or no .proto files.
-        ConfigurationError: a file does not compile, or protoc is too new, or too old, for the protobuf installed.
+        AgentNotFound: protoc or the .proto files are missing.
+        ConfigurationError: a file does not compile, or the version of protoc does not fit the installed protobuf.
     """
     files = proto_files(folder)
     with tempfile.TemporaryDirectory(prefix="agentbus-proto-") as aside:
@@ -68,7 +68,7 @@ def compile_python(folder: Path, out: Path) -> list[Path]:
 
 
 def describe(folder: Path) -> bytes:
-    """The descriptor set of all .proto files of `folder`, with what they import. Raises as `compile_python`."""
+    """Return the descriptor set of the .proto files in `folder` and their imports. Raises as `compile_python`."""
     files = proto_files(folder)
     with tempfile.TemporaryDirectory(prefix="agentbus-proto-") as aside:
         target = Path(aside) / "set"
@@ -77,10 +77,10 @@ def describe(folder: Path) -> bytes:
 
 
 def check_version(generated: str, name: str) -> None:
-    """Raises `ConfigurationError` when generated code can't run on the protobuf that is installed."""
+    """Raise `ConfigurationError` if the generated code cannot run on the installed protobuf."""
     found = _GENERATED_BY.search(generated)
     if found is None:
-        return  # protoc wrote none before 5.26, and such code runs on all that came after
+        return  # protoc wrote no version before 5.26, and such code runs on all later versions.
     major, minor, patch = (int(number) for number in found.group(1, 2, 3))
     try:
         with warnings.catch_warnings():

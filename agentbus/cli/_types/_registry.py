@@ -1,4 +1,4 @@
-"""The message types that a command knows, by full or short name: from Python modules and from descriptor sets."""
+"""The registry of the message types that a command has loaded from Python modules and descriptor sets."""
 
 from __future__ import annotations
 
@@ -24,28 +24,28 @@ from ._json_mapping import example, in_order
 from ._protoc import describe
 
 MAX_DEPTH = 64
-"""Messages nested deeper than that are not read."""
+"""The maximum nesting depth of a parsed message."""
 _WELL_KNOWN = ("any", "duration", "empty", "field_mask", "struct", "timestamp", "wrappers")
 _NO_FIELDS: tuple[object, ...] = ([], "")
-"""What protobuf's parser takes for a message without fields, and the mapping does not."""
+"""Values that protobuf's parser accepts as an empty message, although the JSON mapping forbids them."""
 
 
 class KnownTypes:
-    """Message types by name. Of two of one full name the first known stays."""
+    """Message types by name. If two types have the same full name, the first one is kept."""
 
     def __init__(self) -> None:
         self._types: dict[str, type[Message]] = {}
         self._pools: dict[str, descriptor_pool.DescriptorPool] = {}
 
     def add_file(self, file: FileDescriptor, pool: descriptor_pool.DescriptorPool) -> None:
-        """Makes the file's messages known, nested ones too."""
+        """Add the file's message types, including nested types."""
         for descriptor in _messages(file.message_types_by_name.values()):
             if descriptor.full_name not in self._types:
                 self._types[descriptor.full_name] = message_factory.GetMessageClass(descriptor)
                 self._pools[descriptor.full_name] = pool
 
     def add_loaded(self) -> None:
-        """Makes the types known that have been imported: of generated modules, and declared ones."""
+        """Add the types of all imported generated modules, and all declared types."""
         for module in list(sys.modules.values()):
             file = getattr(module, "__dict__", {}).get("DESCRIPTOR")
             if isinstance(file, FileDescriptor):
@@ -54,21 +54,21 @@ class KnownTypes:
             self.add_file(cast("FileDescriptor", made.DESCRIPTOR.file), descriptor_pool.Default())
 
     def add_own(self) -> None:
-        """Makes all types known that agentbus itself sends."""
+        """Add all types that agentbus itself sends."""
         package = import_module("agentbus.wire.v1")
         for found in iter_modules(package.__path__, f"{package.__name__}."):
             self.add_file(import_module(found.name).DESCRIPTOR, descriptor_pool.Default())
 
     def add_well_known(self) -> None:
-        """Makes protobuf's well-known types known."""
+        """Add protobuf's well-known types."""
         for name in _WELL_KNOWN:
             self.add_file(import_module(f"google.protobuf.{name}_pb2").DESCRIPTOR, descriptor_pool.Default())
 
     def add_set(self, content: bytes, what: str) -> None:
-        """Makes a descriptor set's types known.
+        """Add the types of a descriptor set.
 
         Raises:
-            ConfigurationError: it isn't one, or it lacks a file that another of its files imports.
+            ConfigurationError: the content is not a descriptor set, or an imported file is missing from it.
         """
         try:
             files = list(descriptor_pb2.FileDescriptorSet.FromString(content).file)
@@ -103,35 +103,35 @@ class KnownTypes:
         return frozenset(self._types)
 
     def lacks(self, full_name: str, payload: bytes) -> bool:
-        """Whether a message has fields, nested ones too, that the type of that name does not have here."""
+        """Return whether the payload has fields, at any depth, that the known type lacks."""
         message = self._types[full_name].FromString(payload)
         size = message.ByteSize()
         message.DiscardUnknownFields()
         return message.ByteSize() < size
 
     def get(self, full_name: str) -> type[Message] | None:
-        """The type of that full name, or None."""
+        """Return the type with that full name, or None."""
         return self._types.get(full_name)
 
     def kind(self, full_name: str) -> type[Message]:
-        """The type of that full name, which must be known."""
+        """Return the type with that full name, which must be known."""
         return self._types[full_name]
 
     def named(self, name: str) -> str | None:
-        """The full name that a full or short name means; None when no such type is known.
+        """Resolve a full or short name to a full name, or return None if the type is unknown.
 
         Raises:
-            UsageError: several types are called so.
+            UsageError: the name is ambiguous.
         """
         return only(name, self._types)
 
     def reads_all(self, full_name: str) -> bool:
-        """Whether all that a message of that type may hold is known here: an `Any` may hold what is not."""
+        """Return whether every message of the type can be decoded. An `Any` field may hold an unknown type."""
         kind = self._types.get(full_name)
         return kind is not None and "google.protobuf.Any" not in _inside(cast("Descriptor", kind.DESCRIPTOR), set())
 
     def read(self, full_name: str, payload: bytes) -> object:
-        """The message in protobuf's JSON mapping. Raises `SchemaMismatch` when it can't be read."""
+        """Convert a payload to protobuf's JSON mapping. Raises `SchemaMismatch` if it cannot be decoded."""
         try:
             kind = self._types[full_name]
             told = json_format.MessageToDict(kind.FromString(payload), descriptor_pool=self._pools[full_name])
@@ -140,8 +140,7 @@ class KnownTypes:
             raise SchemaMismatch(f"not of type {full_name}: {error}") from None
 
     def made(self, full_name: str, value: Any) -> Message:
-        """The message that a value in the type's JSON mapping says. Raises `UsageError` when it is not; unknown fields
-        count, too."""
+        """Build a message from a JSON value. Raises `UsageError` if the value is invalid or has unknown fields."""
         message = self._types[full_name]()
         pool = self._pools[full_name]
         try:
@@ -154,17 +153,17 @@ class KnownTypes:
             raise UsageError(f"not of type {full_name}: {str(error).rstrip('.')}: write {write}") from None
 
     def parsed(self, full_name: str, text: str) -> Message:
-        """The message that a JSON text says. Raises `UsageError`, with right JSON of the type."""
+        """Parse a message from JSON text. Raises `UsageError` with an example of valid JSON."""
         kind = cast("Descriptor", self._types[full_name].DESCRIPTOR)
         return self.made(full_name, read_json(text, example(kind, None if text[:1] in ("", *"{['\"") else text)))
 
 
 def load_types(modules: Sequence[str], descriptors: Sequence[str], protos: Sequence[str]) -> KnownTypes:
-    """The types that ``--import``, ``--descriptors`` and ``--proto`` say, and those that come with agentbus.
+    """Load the types from ``--import``, ``--descriptors`` and ``--proto``, and all types already imported.
 
     Raises:
-        AgentNotFound: no such module or file.
-        ConfigurationError: a file that is no descriptor set; a .proto file that does not compile.
+        AgentNotFound: a module or file does not exist.
+        ConfigurationError: a file is not a descriptor set, or a .proto file does not compile.
     """
     known = KnownTypes()
     for module in modules:
@@ -182,7 +181,7 @@ def load_types(modules: Sequence[str], descriptors: Sequence[str], protos: Seque
 
 
 def only(name: str, full_names: Iterable[str]) -> str | None:
-    """The one full name that `name` is, or is the end of. None for no such; `UsageError` for several."""
+    """Return the full name that equals or ends with `name`, or None. Raises `UsageError` if several match."""
     found = set(full_names)
     if name in found:
         return name
@@ -200,7 +199,7 @@ def _messages(descriptors: Iterable[Descriptor]) -> Iterator[Descriptor]:
 
 
 def _inside(descriptor: Descriptor, found: set[str]) -> set[str]:
-    """Adds the names of the type and of all types in its fields."""
+    """Add the names of the type and of all its field types to `found`."""
     if descriptor.full_name not in found:
         found.add(descriptor.full_name)
         for field in descriptor.fields:
@@ -210,7 +209,7 @@ def _inside(descriptor: Descriptor, found: set[str]) -> set[str]:
 
 
 def _borrow(pool: descriptor_pool.DescriptorPool, name: str, wanted_by: str) -> None:
-    """Takes a file that the set lacks from those that Python has: the well-known types."""
+    """Copy a file that the set lacks, such as a well-known type, from Python's default pool."""
     try:
         pool.FindFileByName(name)
         return  # it is in the pool already

@@ -1,4 +1,4 @@
-"""Types that agents describe: a command then needs no code of theirs."""
+"""Ask running agents to describe their message types, so that a command does not need their code."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from .._message_decoding import Seen
 from ._registry import KnownTypes
 
 ANSWER_S = 1.0
-"""Seconds in which an agent must describe its types."""
+"""Seconds to wait for an agent to describe its types."""
 
 
 async def described_by(link: Link, realm: str, agent: str, types: Iterable[str] = ()) -> FileDescriptorSet:
-    """The files that define types that an agent knows: by default all that it hears and answers.
+    """Return the descriptors of types that an agent knows. The default is all types that it handles.
 
     Raises:
         NoResponders, DeadlineExceeded: the agent does not answer.
@@ -43,10 +43,10 @@ async def described_by(link: Link, realm: str, agent: str, types: Iterable[str] 
 async def files_of_agent(
     url: str | None, realm: str, identity: NodeIdentity | None, agent: str
 ) -> Sequence[FileDescriptorProto]:
-    """The files that define the types of a running agent.
+    """Connect to the broker, and return the descriptors of a running agent's types.
 
     Raises:
-        NoResponders: it is not there.
+        NoResponders: the agent is not running.
         SchemaMismatch: it can't describe types.
     """
     async with linked(url, realm, identity) as link:
@@ -54,7 +54,7 @@ async def files_of_agent(
 
 
 async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
-    """Makes the types of an agent known that it describes in a signed answer; leaves it when it can't."""
+    """Add the types that an agent describes in a signed reply. Do nothing if it cannot describe types."""
     try:
         answer = await node.request(DescribeTypes(), TypeDescriptions, to=agent, timeout_s=ANSWER_S)
     except SchemaMismatch:
@@ -67,15 +67,15 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
 
 
 class Learner:
-    """Has the senders of messages describe their types.
+    """Decodes messages of unknown types by asking their senders for the descriptors.
 
-    Each type is described once. A sender whose message has further fields, as of a newer program, describes its own
-    version.
+    Each type is requested once. If a message has additional fields, for example from a newer program, its sender is
+    asked for its own version of the type.
 
     Args:
-        link: what they are asked by.
-        realm: theirs.
-        known: where their types are added.
+        link: the connection for the requests.
+        realm: the realm of the senders.
+        known: the registry that receives the types.
     """
 
     def __init__(self, link: Link, realm: str, known: KnownTypes) -> None:
@@ -87,7 +87,7 @@ class Learner:
         self._versions: dict[tuple[str, str], KnownTypes] = {}  # by type, and by the sender with its epoch
 
     async def decoded(self, seen: Seen) -> Seen:
-        """The message, decoded if somebody can describe its type."""
+        """Return the message, decoded if any agent can describe its type."""
         if not seen.type or seen.type in self._given:
             return seen
         if self._known.get(seen.type) is not None:
@@ -112,7 +112,7 @@ class Learner:
         return seen if own.get(seen.type) is None else _read(seen, own)
 
     async def _learn(self, kind: str, source: str) -> None:
-        """The sender knows the type; for one that is no agent, those that hear or answer it do."""
+        """Ask the sender for the type. If the sender is not an agent, ask the agents that handle the type."""
         if source and await self._ask(source, kind, self._known):
             return
         for service in read_services(await self._link.collect("$SRV.INFO", timeout_s=ANSWER_S, census=Census()), ()):

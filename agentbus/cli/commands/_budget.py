@@ -1,8 +1,10 @@
-"""Show what was spent of the budgets for language models, and free what killed processes have reserved.
+"""Show the spending on language models, and release the reservations of killed processes.
 
-ls: what each agent, team, session and turn has spent, and which nodes have reserved how much for their calls. free:
-give back what ended processes had reserved of a budget; what their last calls have cost is not counted then. In a realm
-of identities, free needs a node that is enrolled for the owner's name.
+ls shows how much each agent, team, session and turn has spent. It also shows the amounts that nodes have reserved for
+running calls.
+
+free releases the amounts that are still reserved by processes that have ended. The cost of their last calls is not
+counted. In a realm with identities, free needs an identity that is enrolled for the name of the budget's owner.
 """
 
 from __future__ import annotations
@@ -26,27 +28,25 @@ NUMBERS = ("LIMIT", "SPENT", "RESERVED")
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_acts(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
     return ACTS[arguments.act].execute(arguments)
 
 
 def _ls_words(parser: ArgumentParser) -> None:
-    parser.add_argument("name", nargs="?", default="*", metavar="BUDGET", help="only budgets of this name")
+    parser.add_argument("name", nargs="?", default="*", metavar="BUDGET", help="show only the budgets with this name")
     add_link(parser)
 
 
 def _free_words(parser: ArgumentParser) -> None:
-    parser.add_argument("name", metavar="BUDGET", help="the budget's name")
+    parser.add_argument("name", metavar="BUDGET", help="the name of the budget")
     add_link(parser)
 
 
 async def ls(arguments: Namespace) -> None:
-    """All accounts, a line each."""
+    """Print one line for each account."""
     from agentbus.conversations import budgets
 
     name = arguments.name if arguments.name == "*" else check_name(arguments.name, "budget")
@@ -62,7 +62,7 @@ async def ls(arguments: Namespace) -> None:
 
 
 async def free(arguments: Namespace) -> None:
-    """Frees what ended processes had reserved, a line each."""
+    """Release the reservations of ended processes, and print one line for each."""
     from agentbus.conversations import budgets
     from agentbus.conversations.budgets._model import amount
 
@@ -101,6 +101,6 @@ def _as_json(info: BudgetInfo) -> dict[str, Any]:
 
 
 ACTS = {
-    "ls": Act(summary="show what was spent and reserved, and by whom", configure=_ls_words, execute=blocking(ls)),
-    "free": Act(summary="give back what killed processes have reserved", configure=_free_words, execute=blocking(free)),
+    "ls": Act(summary="show the spent and reserved amounts of each budget", configure=_ls_words, execute=blocking(ls)),
+    "free": Act(summary="release the reservations of killed processes", configure=_free_words, execute=blocking(free)),
 }

@@ -1,9 +1,14 @@
-"""Ask an agent and print its answer, both in protobuf's JSON mapping.
+"""Send a request to an agent and print the reply. Both are written in protobuf's JSON format.
 
-TYPE is the request's full or short name, or the name of the behavior that answers it: the agent itself says which there
-are. Its Python code is not needed here. Where the type is known, by --import, --descriptors or --proto, the JSON is
-checked first, misspelt fields too. With --any there is no AGENT: any agent that answers TYPE does. JSON is {} unless
-given; - reads it from standard input, up to 256 MiB. A streaming reply is printed chunk by chunk, as it arrives.
+TYPE is the full or short name of the request type, or the name of the behavior that handles it. The agent describes its
+own types, so you do not need its Python code. With --any, leave out AGENT; the request then goes to any agent that
+handles TYPE.
+
+JSON is the request, and defaults to {}. Write - to read it from standard input (up to 256 MiB). If the type is known,
+for example from --import, --descriptors or --proto, the JSON is checked before it is sent, and misspelt fields are
+reported.
+
+A streaming reply is printed chunk by chunk, as it arrives.
 """
 
 from __future__ import annotations
@@ -36,23 +41,23 @@ TIMEOUT_S = 5.0
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     parser.usage = "agentbus call [OPTIONS] AGENT TYPE [JSON]\n       agentbus call [OPTIONS] --any TYPE [JSON]"
-    parser.add_argument("words", nargs="+", metavar="AGENT TYPE [JSON]", help="whom to ask, and what")
-    parser.add_argument("--any", action="store_true", help="ask any agent that answers the type")
+    parser.add_argument(
+        "words", nargs="+", metavar="AGENT TYPE [JSON]", help="the agent's name, the request type, and the request"
+    )
+    parser.add_argument("--any", action="store_true", help="send the request to any agent that handles the type")
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait for the answer, or for each part of an answer in parts (default: {TIMEOUT_S:g})",
+        help=f"how long to wait for the reply, or for each chunk of a streaming reply (default: {TIMEOUT_S:g} s)",
     )
     add_link(parser)
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints the answer."""
 
     agent, kind, text = _words(arguments)
     asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
@@ -70,21 +75,26 @@ def _words(arguments: Namespace) -> tuple[str, str, str]:
 
 
 async def ask(arguments: Namespace, agent: str, kind: str, text: str) -> None:
-    """Asks what the JSON text says, and prints the answer, or each of its parts when it comes. Raises what the agent
-    answered with, and what kept it from being asked."""
+    """Send the JSON request, and print the reply or each chunk as it arrives.
+
+    An agentbus agent receives a frame, and cancels its work when the command ends. With an identity, the frame is
+    signed, and the reply must be signed by the addressed agent. Other services receive plain JSON.
+
+    Raises the agent's error, or the error that prevented the request.
+    """
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     way = _unsigned if arguments.identity is None else _signed
     async with asker(arguments) as node, aclosing(way(node, arguments, known, agent, kind, text)) as answer:
         async for value in answer:
-            # In a thread, so that a reader that pauses does not keep the connection from living on.
+            # Print in a thread, so that a paused reader of the output does not stall the connection.
             await asyncio.to_thread(_print, value, arguments.json)
 
 
 async def _unsigned(
     node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
 ) -> AsyncGenerator[object]:
-    """The parts of the answer to a request without a signature; a whole answer is one."""
-    check = partial(known.parsed, text=text)  # raises for what is not of the type
+    """Yield the reply chunks of an unsigned request. A plain reply is one chunk."""
+    check = partial(known.parsed, text=text)  # Raises if the JSON does not match the type.
     endpoint = await endpoint_of(node, arguments, known, agent, kind, check)
     if known.get(endpoint.request) is not None and endpoint.frames and known.reads_all(endpoint.reply):
         try:
@@ -94,7 +104,7 @@ async def _unsigned(
             return
         except Unauthorized as error:
             if WITHOUT_FRAMES not in str(error):
-                raise  # else its node reads only signed frames, and its behavior may take requests without one
+                raise  # Otherwise the node accepts only signed frames, but the behavior may accept plain JSON.
     async with aclosing(_plain(link_of(node, arguments), arguments, endpoint, text)) as parts:
         async for part in parts:
             yield part
@@ -103,7 +113,7 @@ async def _unsigned(
 async def _framed(
     node: Asker, arguments: Namespace, known: KnownTypes, agent: str, endpoint: Endpoint, text: str
 ) -> AsyncGenerator[object]:
-    """The parts of the answer to a request in a frame, whose types are known."""
+    """Yield the reply chunks of a framed request whose types are known."""
     request, reply = known.parsed(endpoint.request, text), known.kind(endpoint.reply)
     where = f"on {endpoint.subject!r}"
     async with aclosing(parts_of(node, request, reply, agent, where, arguments.timeout)) as parts:
@@ -112,7 +122,7 @@ async def _framed(
 
 
 async def _plain(link: Link, arguments: Namespace, endpoint: Endpoint, text: str) -> AsyncGenerator[object]:
-    """The parts of the answer to a request in JSON."""
+    """Yield the reply chunks of a plain JSON request."""
     body, headers = json.dumps(read_json(text)).encode(), {"Content-Type": JSON_CONTENT}
     async with aclosing(link.answers(endpoint.subject, body, headers, idle_s=arguments.timeout)) as answers:
         async for part in _in_order(answers):
@@ -121,13 +131,13 @@ async def _plain(link: Link, arguments: Namespace, endpoint: Endpoint, text: str
 
 
 async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGenerator[bytes]:
-    """The parts until the end of the answer. Raises `DeadlineExceeded` when one is missing, and the agent's error."""
+    """Yield chunks until the reply ends. Raises the agent's error, or `DeadlineExceeded` if a chunk is missing."""
     got = 0
     async for body, headers in answers:
         if error := foreign_error(headers):
             raise error
         number, count = header(headers, PART), header(headers, PARTS)
-        if not (number or count):  # a whole answer
+        if not (number or count):  # The reply is not streamed.
             yield body
             return
         if (number or count) != str(got + bool(number)):
@@ -142,7 +152,7 @@ async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGener
 async def _signed(
     node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
 ) -> AsyncGenerator[object]:
-    """The parts of the answer to a signed request; a whole answer is one."""
+    """Yield the reply chunks of a signed request. A plain reply is one chunk."""
     endpoint = await endpoint_of(node, arguments, known, agent, kind, partial(known.parsed, text=text))
     async with aclosing(_framed(node, arguments, known, agent, endpoint, text)) as parts:
         async for part in parts:

@@ -1,8 +1,14 @@
-"""Show durable events that were given up, and give them back.
+"""List, retry and delete dead letters. A dead letter is a durable event that its handler failed to process.
 
-ls: the dead letters, oldest first, each with its reason. show: one of them with its message. retry: give events back
-to the durable name that gave them up, and to no other, once its handler is mended. drop: delete dead letters for good.
-In a realm of identities all of this needs the role operator.
+ls lists the dead letters, oldest first, with the reason for each failure.
+
+show prints one dead letter and its message.
+
+retry delivers events again, but only to the durable subscription that failed. Fix the handler first.
+
+drop deletes dead letters permanently.
+
+In a realm with identities, these subcommands need the operator role.
 """
 
 from __future__ import annotations
@@ -36,23 +42,26 @@ from .._types._type_descriptions import ANSWER_S, described_by, search_type
 
 COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
 PAGE = 256
-"""Letters that are read at once: they hold their events."""
+"""The number of dead letters per read. It is limited because each letter contains its event."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("what", choices=["ls", "show", "retry", "drop"], help="what to do")
-    parser.add_argument("numbers", nargs="*", type=count, metavar="N", help="the letters, by their numbers in ls")
-    parser.add_argument("--all", action="store_true", help="retry, drop: every letter there is now")
+    parser.add_argument("what", choices=["ls", "show", "retry", "drop"], help="the subcommand")
     parser.add_argument(
-        "--durable", default="", metavar="NAME", help="retry: who gets events whose letters do not say it (older ones)"
+        "numbers", nargs="*", type=count, metavar="N", help="the numbers of the dead letters, as shown by ls"
+    )
+    parser.add_argument("--all", action="store_true", help="with retry or drop: select all current dead letters")
+    parser.add_argument(
+        "--durable",
+        default="",
+        metavar="NAME",
+        help="with retry: the durable subscription to deliver to, for older dead letters that do not record it",
     )
     add_link(parser)
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints."""
 
     what, numbers = arguments.what, arguments.numbers
     if what == "ls" and numbers:
@@ -70,7 +79,7 @@ def execute(arguments: Namespace) -> int:
 
 
 async def ls(arguments: Namespace) -> None:
-    """All letters, a line each."""
+    """Print one line for each dead letter."""
     async with _node(arguments) as node:
         rows: list[list[str]] = []
         async for letter in _letters(node):
@@ -88,7 +97,7 @@ async def ls(arguments: Namespace) -> None:
 
 
 async def show(arguments: Namespace) -> None:
-    """One letter, and the message in it."""
+    """Print one dead letter and its message."""
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     known.add_well_known()
     async with _node(arguments) as node:
@@ -133,7 +142,7 @@ async def _learn_type(node: Node, arguments: Namespace, kind: str, known: KnownT
 
 
 def _described(seen: Seen, known: KnownTypes) -> dict[str, Any]:
-    """The message for JSON. Values that the present type does not read are added by number."""
+    """Return the message for JSON output. Fields that the current type lacks are added by number."""
     described = seen.as_json()
     kind = known.get(seen.type)
     if kind is not None and not seen.note and not is_json(seen.headers):
@@ -144,7 +153,7 @@ def _described(seen: Seen, known: KnownTypes) -> dict[str, Any]:
 
 
 async def retry(arguments: Namespace) -> None:
-    """Gives letters back."""
+    """Deliver the selected dead letters again."""
     async with _node(arguments) as node:
         for number in await _numbers(node, arguments):
             await node.dead_letters.retry(number, durable=arguments.durable)
@@ -152,7 +161,7 @@ async def retry(arguments: Namespace) -> None:
 
 
 async def drop(arguments: Namespace) -> None:
-    """Deletes letters."""
+    """Delete the selected dead letters."""
     async with _node(arguments) as node:
         for number in await _numbers(node, arguments):
             await node.dead_letters.drop(number)

@@ -1,8 +1,13 @@
-"""Run a demo: agents in several processes watch a Space Shuttle's telemetry, or your own, for anomalies.
+"""Run a demo in which agents in several processes detect anomalies in Space Shuttle telemetry, or in your own data.
 
-`agentbus demo heal` runs another one: agents and brokers are killed, stopped, corrupted, slowed down and cut off, and
-the network repairs itself. In `agentbus demo learn`, agents learn to read handwritten digits from one another. These
-need numpy: pip install 'agentbus-network[demo]'. In `agentbus demo team`, agents that talk do a task together.
+`agentbus demo heal` shows a network that repairs itself while its agents and brokers are killed, paused, corrupted,
+slowed down and disconnected.
+
+`agentbus demo learn` shows agents that learn together to recognize handwritten digits.
+
+`agentbus demo team` shows language-model agents that solve a task together.
+
+The demos need an extra: pip install 'agentbus-network[demo]'.
 """
 
 from __future__ import annotations
@@ -17,16 +22,14 @@ from agentbus.demos.shuttle._options import add_options, check
 from .._error_output import UsageError
 
 MORE = ("heal", "learn", "team")
-"""``agentbus demo heal`` is a command of its own, in the module ``demo_heal``, and so on."""
+"""Subcommands that have their own modules. For example, ``agentbus demo heal`` is in ``_demo_heal``."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_options(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the demo."""
     accept(arguments, check)
     from agentbus.demos.shuttle.__main__ import run
 
@@ -34,7 +37,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def accept(arguments: Namespace, check: Callable[[Namespace], None]) -> None:
-    """Raises `UsageError` when the options make no sense, or something is not installed."""
+    """Raise `UsageError` if the options are invalid or a required package is missing."""
 
     try:
         check(arguments)

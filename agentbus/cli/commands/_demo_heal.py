@@ -1,7 +1,8 @@
-"""Run the demo of a network that repairs itself.
+"""Run the self-healing demo, in which a network of agents repairs itself.
 
-Twelve agents and three brokers score a Space Shuttle's telemetry while they are killed, stopped, corrupted, slowed down
-and cut off. The answer must be that of a plain loop. It takes about 90 seconds.
+Twelve agents and three brokers score Space Shuttle telemetry for anomalies. Meanwhile, they are killed, paused,
+corrupted, slowed down and disconnected. At the end, the result must equal the result of a simple loop over the same
+data. The demo takes about 90 seconds.
 """
 
 from __future__ import annotations
@@ -14,12 +15,10 @@ from ._demo import accept
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_options(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the demo."""
     accept(arguments, check)
     from agentbus.demos.selfhealing.__main__ import run
 

@@ -1,7 +1,10 @@
-"""Run the demo of agents that learn from one another, without a coordinator.
+"""Run the decentralized learning demo, in which agents learn from one another without a coordinator.
 
-Each has images of a few handwritten digits, and none shows them. A third of them are killed and come back. At the end,
-all read all digits, and a page shows how they got there. It takes about half a minute.
+Each agent has images of only a few handwritten digits, and never shares these images. A third of the agents are killed
+and then restarted. At the end, every agent recognizes all digits. The demo takes about half a minute.
+
+The demo writes a report with charts to agentbus-learn.html in the current folder. Use --report FILE to write it
+elsewhere.
 """
 
 from __future__ import annotations
@@ -14,12 +17,10 @@ from ._demo import accept
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_options(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the demo."""
     accept(arguments, check)
     from agentbus.demos.learn.__main__ import run
 

@@ -1,8 +1,10 @@
-"""Run the demo of a team of agents that talk.
+"""Run the demo of a team of language-model agents.
 
-A planner splits a task, and three workers bid for its parts and answer side by side. One uses another agent's tool, one
-asks you, and two are killed and replaced. It takes about 20 seconds. A scripted model answers, unless OPENAI_BASE_URL
-names a server. Needs pip install 'agentbus-network[demo,security]'.
+A planner splits a task into subtasks. Three workers bid for them and work in parallel. One worker uses another agent's
+tool, one asks for your approval, and two are killed and replaced. The demo takes about 20 seconds.
+
+A scripted model provides the answers, unless you set OPENAI_BASE_URL to a model server. The demo needs two extras: pip
+install 'agentbus-network[demo,security]'.
 """
 
 from __future__ import annotations
@@ -15,12 +17,10 @@ from .._error_output import UsageError
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_options(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the demo."""
     try:
         check(arguments)
     except ValueError as error:

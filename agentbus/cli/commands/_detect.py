@@ -1,10 +1,14 @@
-"""Score a file of timestamp,value as a stream: how abnormal is each record, given those before it?
+"""Score each row of a CSV file for anomalies, based on the rows before it.
 
-The header line names the columns; lines above it are skipped. A timestamp is a date and time (2014-04-01 00:00:00;
-without a zone it is UTC) or a number of seconds. Written is a row timestamp,value,score for each record, as it is read;
-a score is from 0, as expected, to 1. A record without a value scores 0. Further columns play no part, unless --columns
-names them, by name or by place, from 1. Standard error tells how the file was understood. A line may have 16,777,216
-characters. Standard input and pipes may be endless.
+By default, the file needs the columns timestamp and value. Lines above the header line are skipped. A timestamp is a
+number of seconds, or a date and time such as 2014-04-01 00:00:00 (UTC unless it has a time zone). Use --columns to
+score other columns.
+
+For each input row, the command writes a row timestamp,value,score. Scores range from 0 (normal) to 1 (very unusual). A
+row without a value scores 0. A note on standard error reports how the file was interpreted.
+
+A line can have up to 16,777,216 characters. Standard input and pipes are processed as they arrive, so they may be
+endless.
 """
 
 from __future__ import annotations
@@ -45,31 +49,39 @@ __all__ = ["SHOWN", "TIME", "BadInput", "Record", "detect", "read", "time_s"]
 
 TIME = "timestamp"
 LOOKED_AT = 1000
-"""Rows that are looked at before the first is scored."""
+"""The number of rows that are inspected before the first row is scored."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("file", metavar="FILE.csv", help="the file; - for standard input")
-    parser.add_argument("--detector", default="default", metavar="NAME", help=f"{NAMES} (default: default)")
+    parser.add_argument("file", metavar="FILE.csv", help="the CSV file to read; - reads standard input")
     parser.add_argument(
-        "--columns", default="value", metavar="A,B", help="the columns with values, scored together (default: value)"
+        "--detector", default="default", metavar="NAME", help=f"the detector to use: {NAMES} (default: default)"
     )
     parser.add_argument(
-        "--time", default="timestamp", metavar="COLUMN", help="the column with the time (default: timestamp)"
+        "--columns",
+        default="value",
+        metavar="A,B",
+        help="the columns to score together, by name or by position counted from 1 (default: value)",
     )
-    parser.add_argument("--dates", default="", choices=["day-first", "month-first"], help="what 03/07/2014 means")
+    parser.add_argument(
+        "--time", default="timestamp", metavar="COLUMN", help="the column that contains the time (default: timestamp)"
+    )
+    parser.add_argument(
+        "--dates",
+        default="",
+        choices=["day-first", "month-first"],
+        help="how to read an ambiguous date such as 03/07/2014",
+    )
     parser.add_argument(
         "--unit",
         default="",
         choices=["s", "ms", "us", "ns"],
-        help="of timestamps that are numbers (default: by their size)",
+        help="the unit of numeric timestamps (default: guessed from their size)",
     )
-    parser.add_argument("--out", metavar="FILE", help="where to write (default: standard output)")
+    parser.add_argument("--out", metavar="FILE", help="the file to write the scores to (default: standard output)")
 
 
 def execute(arguments: Namespace) -> int:
-    """Reads, scores, writes."""
 
     detect(arguments)
     return 0
@@ -77,7 +89,7 @@ def execute(arguments: Namespace) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """One row: its texts, timestamp first, and what they say."""
+    """One row: the text of its cells, with the timestamp first, and their parsed values."""
 
     texts: Sequence[str]
     timestamp_s: float
@@ -85,11 +97,11 @@ class Record:
 
 
 def detect(arguments: Namespace) -> None:
-    """Scores the file that the arguments name.
+    """Score the input file one record at a time, and write the results.
 
     Raises:
-        UsageError: wrong columns, no such detector, a file that can't be opened.
-        BadInput: with the line's number.
+        UsageError: the columns or the detector are wrong, or the file cannot be opened.
+        BadInput: a row is invalid. The message includes the line number.
     """
     if arguments.detector not in DETECTORS:
         raise UsageError(f"no detector is called {arguments.detector!r}; there are {', '.join(DETECTORS)}")
@@ -107,7 +119,7 @@ def detect(arguments: Namespace) -> None:
         if not live:
             cells.look_ahead(stack.enter_context(_text(arguments.file)))
         records = cells.records()
-        record = next(records, None)  # before the output is opened: wrong input must not empty a file
+        record = next(records, None)  # Read before opening the output, so that bad input does not truncate a file.
         out = stack.enter_context(_target(arguments.out, arguments.file))
         output.note(f"read as {text.encoding.upper()} {cells.understood()}")
         write = _json(out, columns) if arguments.json else _csv(out, columns)
@@ -120,13 +132,13 @@ def detect(arguments: Namespace) -> None:
 
 
 def read(lines: Iterable[str], columns: Sequence[str], name: str) -> Generator[Record, None, None]:
-    """The records of a file, line by line. `name` is for errors."""
+    """Yield the records of a file. `name` is used in error messages."""
     wanted = (TIME, *columns)
     return Cells(Table(lines, name, wanted), wanted, Times()).records()
 
 
 def time_s(text: str, where: str) -> float:
-    """Seconds of a date and time, or of a number of seconds. `where` is for errors."""
+    """Parse a date and time, or a number of seconds. `where` is used in error messages."""
     try:
         return Times(unit="s").read(text)[0]
     except ValueError as error:
@@ -134,12 +146,12 @@ def time_s(text: str, where: str) -> float:
 
 
 class Cells:
-    """Reads the cells of a table that are wanted.
+    """Parses the selected columns of a table into records.
 
     Args:
         table: the table.
-        wanted: the columns, that of the time first.
-        times: reads the times.
+        wanted: the selected columns, with the time column first.
+        times: the parser for the time column.
     """
 
     def __init__(self, table: Table, wanted: Sequence[str], times: Times) -> None:
@@ -150,7 +162,7 @@ class Cells:
         self._numbers = Numbers(table.separator)
 
     def look_ahead(self, text: Iterable[str]) -> None:
-        """Learns from the whole file what one line does not tell. Raises `BadInput` for a column without a number."""
+        """Scan the file to resolve ambiguous formats. Raises `BadInput` if a column contains no number."""
         rows = Table(text, self._table.name, self._wanted).rows()
         first = [[row.cells[place] for place in self.places] for row in islice(rows, LOOKED_AT)]
         self._times.learn_unit([cells[0] for cells in first])
@@ -162,7 +174,7 @@ class Cells:
                 raise BadInput(f"{self._table.name}: column {column!r} has no number")
 
     def records(self) -> Generator[Record, None, None]:
-        """The records. Raises `BadInput`."""
+        """Yield the records. Raises `BadInput`."""
         began = False
         for line, cells in self._table.rows():
             texts = [cells[place] for place in self.places]
@@ -182,7 +194,7 @@ class Cells:
             yield Record(texts=[time, *texts[1:]], timestamp_s=timestamp_s, values=values)
 
     def understood(self) -> str:
-        """How the file was read, in one line."""
+        """Describe in one line how the file was interpreted."""
         table, times = self._table, self._times
         time = times.order or (f"numbers of {times.unit}" if times.unit else "dates")
         marks = " with decimal commas" if self._numbers.mark == "," else ""
@@ -197,7 +209,7 @@ def _has_digit(text: str) -> bool:
 
 @contextmanager
 def _stream(file: str, name: str) -> Generator[TextIO, None, None]:
-    """Standard input, a pipe or a device, which can be read only once and may never end."""
+    """Open standard input, a pipe or a device. Such a stream can be read only once, and may never end."""
     with ExitStack() as stack:
         try:
             source = sys.stdin.buffer if file == "-" else stack.enter_context(open(file, "rb"))
@@ -238,7 +250,7 @@ def _target(name: str | None, source: str) -> Generator[TextIO, None, None]:
 
 
 def _csv(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None]:
-    """Writes rows."""
+    """Return a function that writes one CSV row."""
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow((TIME, *columns, "score"))
 
@@ -249,7 +261,7 @@ def _csv(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None]
 
 
 def _json(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None]:
-    """Writes an object a line."""
+    """Return a function that writes one JSON object per line."""
 
     def write(record: Record, score: float) -> None:
         values = {

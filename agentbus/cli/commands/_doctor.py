@@ -1,7 +1,7 @@
-"""List what a realm still lacks after an upgrade, each with its remedy. The command changes nothing.
+"""Check a realm after an upgrade, and show how to fix each problem. The command changes nothing.
 
-It checks the settings of the streams and the versions of the nodes. With the folder of a realm with identities, it also
-checks the servers' permissions, exports and configuration. The exit status is 1 if there is a finding.
+It checks the settings of the streams and the versions of the nodes. If you give the folder of a realm with identities,
+it also checks the servers' permissions, exports and configuration. The exit status is 1 if a problem is found.
 """
 
 from __future__ import annotations
@@ -35,9 +35,12 @@ TIMEOUT_S = 2.0
 
 
 def configure(parser: ArgumentParser) -> None:
-    """Add the command's arguments."""
     parser.add_argument(
-        "folder", type=Path, nargs="?", metavar="DIR", help="the folder of a realm with identities, with offline/"
+        "folder",
+        type=Path,
+        nargs="?",
+        metavar="DIR",
+        help="the folder of a realm with identities; it must contain offline/",
     )
     add_link(parser, realm_help="the realm to check, if DIR is not given")
     parser.add_argument(
@@ -45,12 +48,11 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"how long to wait for the answers of servers and nodes (default: {TIMEOUT_S:g} s)",
+        help=f"how long to wait for replies from servers and nodes (default: {TIMEOUT_S:g} s)",
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Run the checks and print the findings."""
 
     return asyncio.run(diagnose(arguments))
 

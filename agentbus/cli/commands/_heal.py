@@ -1,7 +1,9 @@
-"""Show the steps of healing, or what healing would do about a fault.
+"""Show the self-healing log, or preview the response to a fault.
 
-log: the stored steps, oldest first, with fault, reason, witnesses and outcome. Equal steps of several nodes are one
-line. dry-run: the actions that the running fleet would take now about a fault. Nothing is changed.
+log lists the healing actions, oldest first, with the fault, the reason, the nodes that witnessed it and the outcome. If
+several nodes took the same action, it is shown in one line.
+
+dry-run shows the actions that the running nodes would take if a fault occurred now. It changes nothing.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ COLUMNS = ("TIME", "AGENT", "NODE", "FAULT", "ACTION", "OUTCOME", "REASON", "WIT
 PLAN_COLUMNS = ("FAULT", "ACTION", "OUTCOME", "TARGET", "RULE")
 NUMBERS = ("AFTER",)
 WAITING = 10_000
-"""Steps read and not shown yet; of more the oldest are dropped."""
+"""The maximum number of log entries that wait to be printed. Beyond it, the oldest are dropped."""
 KINDS = (
     faults.FAILED,
     faults.LYING,
@@ -48,28 +50,30 @@ KINDS = (
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("what", choices=["log", "dry-run"], help="show the stored steps, or plan without acting")
+    parser.add_argument("what", choices=["log", "dry-run"], help="show the log, or preview the actions for a fault")
     add_link(parser)
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait (default: {TIMEOUT_S:g})",
+        help=f"how long to wait for replies (default: {TIMEOUT_S:g} s)",
     )
-    parser.add_argument("--follow", action="store_true", help="log: also show new steps, until Ctrl-C")
-    parser.add_argument("--fault", metavar="KIND", help="dry-run: the kind of fault (default: all known kinds)")
+    parser.add_argument("--follow", action="store_true", help="with log: keep printing new actions until Ctrl-C")
     parser.add_argument(
-        "--agent", default="", metavar="NAME", help="dry-run: the agent with the fault (default: the whole node)"
+        "--fault",
+        metavar="KIND",
+        help="with dry-run: the kind of fault, such as failed or slow (default: all known kinds)",
     )
     parser.add_argument(
-        "--node", default="", metavar="NAME", help="dry-run: the node with the fault (default: the agent's node)"
+        "--agent", default="", metavar="NAME", help="with dry-run: the faulty agent (default: the whole node)"
+    )
+    parser.add_argument(
+        "--node", default="", metavar="NAME", help="with dry-run: the faulty node (default: the agent's node)"
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints."""
 
     if arguments.what == "log":
         if arguments.fault or arguments.agent or arguments.node:
@@ -79,14 +83,14 @@ def execute(arguments: Namespace) -> int:
     if arguments.follow:
         raise UsageError("--follow goes with log: agentbus heal log --follow")
     if not (arguments.agent or arguments.node):
-        raise UsageError("dry-run of whose fault? Say --agent NAME or --node NAME, or both")
+        raise UsageError("dry-run needs the faulty agent or node. Give --agent NAME, --node NAME, or both")
     asyncio.run(dry_run(arguments))
     return 0
 
 
 @dataclass(slots=True)
 class _Line:
-    """A step as it is shown: what several nodes did alike is one."""
+    """One line of output. It combines the same action of several nodes."""
 
     time_s: float
     action: HealingAction
@@ -94,7 +98,7 @@ class _Line:
 
 
 async def show_log(arguments: Namespace) -> None:
-    """Shows what is stored; with ``--follow`` goes on until it is cancelled."""
+    """Print the stored log. With ``--follow``, continue until the task is cancelled."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         if arguments.follow:
             await _follow(link, arguments)
@@ -121,7 +125,7 @@ async def _follow(link: Link, arguments: Namespace) -> None:
 
 
 async def _stored(link: Link, arguments: Namespace) -> list[tuple[float, HealingAction]]:
-    """What the stream keeps now. Raises `StorageFailed` where nothing was ever stored, `DeadlineExceeded`."""
+    """Read the stored log. Raises `StorageFailed` if nothing was ever stored, or `DeadlineExceeded`."""
     stream, patterns = _place(link, arguments.realm)
     newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
     end = max((message.sequence for message in newest if message is not None), default=0)
@@ -155,14 +159,14 @@ async def _receive(link: Link, arguments: Namespace, queue: asyncio.Queue[Stored
 
 
 def _place(link: Link, realm: str) -> tuple[str, tuple[str, ...]]:
-    """The stream, and the subjects of the log in it."""
+    """Return the name of the stream and the subjects of the healing log."""
     subjects = Subjects(realm)
     stream = DurableStreams(link.transport, subjects, StreamLimits()).log
     return stream, subjects.durables(full_name(HealingAction), ">")
 
 
 def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> Iterator[HealingAction]:
-    """The steps in a stored frame; what can't be read, or is not by whom it says, is told, and passed over."""
+    """Yield the actions in a stored frame. Report and skip a frame that is unreadable or not authentic."""
     try:
         start, body = stored.body[:2], stored.body[2:]
         if start == SEALED and identity is not None:
@@ -223,7 +227,7 @@ def _as_json(action: HealingAction, time_s: float | None = None) -> Mapping[str,
 
 
 async def dry_run(arguments: Namespace) -> None:
-    """Asks any Healer what it would do. Raises `NoResponders`, `DeadlineExceeded`, and what the Healer raised."""
+    """Ask any `Healer` for its plan. Raises `NoResponders`, `DeadlineExceeded` or the healer's error."""
     subject = Subjects(arguments.realm).any(full_name(PlanRequest))
     rows: list[list[str]] = []
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:

@@ -1,8 +1,12 @@
-"""Create, enroll, show, rotate and revoke identities.
+"""Create, enroll, show, rotate and revoke the identities of nodes.
 
-An identity is one file of mode 0600. `agentbus run --identity FILE` runs a node with it. Enroll by hand with the
-realm's folder (--realm-dir), or over the network with an enroller that runs in the realm (--joiner). The enroller
-demands what the realm's settings say: --join-key, --voucher, or a --token. A puzzle is solved automatically.
+An identity is a file with mode 0600 that holds a node's key and its permissions in a realm. `agentbus run --identity
+FILE` runs a node with that identity.
+
+You can enroll an identity in two ways. With --realm-dir, you enroll it locally from the realm's folder. With --joiner,
+you send a request over the network to the realm's enroller, which is the agent that admits new nodes. Depending on the
+realm's settings, the enroller requires --join-key, --voucher or --token. If it requires a proof of work, the command
+computes it automatically.
 """
 
 from __future__ import annotations
@@ -33,31 +37,33 @@ if TYPE_CHECKING:
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_acts(
         parser,
         {
-            "new": Act(summary="create a key, in a file of mode 0600", configure=_file, execute=_new),
+            "new": Act(summary="create a new key and save it in a file with mode 0600", configure=_file, execute=_new),
             "show": Act(
-                summary="show an identity's node, role, agents and end of validity", configure=_file, execute=_show
+                summary="show an identity's node, role, agents and expiry time", configure=_file, execute=_show
             ),
             "request": Act(
-                summary="write an enrolment request, for members to vouch for",
+                summary="write an enrolment request that members can vouch for",
                 configure=_request_words,
                 execute=_request,
             ),
-            "vouch": Act(summary="vouch for a newcomer's request", configure=_vouch_words, execute=_vouch),
-            "enroll": Act(summary="enroll an identity", configure=_enroll_words, execute=_enroll),
-            "rotate": Act(summary="give an enrolled identity a new key", configure=_file, execute=_rotate),
+            "vouch": Act(
+                summary="vouch for the enrolment request of a new node", configure=_vouch_words, execute=_vouch
+            ),
+            "enroll": Act(summary="enroll an identity in a realm", configure=_enroll_words, execute=_enroll),
+            "rotate": Act(summary="replace the key of an enrolled identity", configure=_file, execute=_rotate),
             "revoke": Act(
-                summary="revoke an identity; needs the realm's offline keys", configure=_revoke_words, execute=_revoke
+                summary="revoke an identity; this needs the realm's offline keys",
+                configure=_revoke_words,
+                execute=_revoke,
             ),
         },
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
     run = {
         "new": _new,
         "show": _show,
@@ -71,7 +77,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _file(parser: ArgumentParser) -> None:
-    parser.add_argument("file", type=Path, metavar="FILE", help="the identity's file")
+    parser.add_argument("file", type=Path, metavar="FILE", help="the identity file")
 
 
 def _new(arguments: Namespace) -> int:
@@ -96,7 +102,7 @@ def _show(arguments: Namespace) -> int:
 
 
 def described(held: Credentials) -> dict[str, Any]:
-    """Who an identity is, for the user."""
+    """Return the facts about an identity for display."""
 
     enrolled = held.enrolled
     return {
@@ -113,7 +119,7 @@ def described(held: Credentials) -> dict[str, Any]:
 
 
 def _vote(held: Credentials) -> str:
-    """Whether it has a vote, by the voter set in its file; empty when it is in none yet."""
+    """Return "yes" or "no" according to the voter set in the file, or "" if the identity is not in it yet."""
     from agentbus.security.electorate import Electorate
 
     try:
@@ -125,26 +131,38 @@ def _vote(held: Credentials) -> str:
 
 
 def _wanted_words(parser: ArgumentParser, *, required: bool) -> None:
-    parser.add_argument("--node", required=required, metavar="NAME", help="the node's name")
+    parser.add_argument("--node", required=required, metavar="NAME", help="the name of the node")
     parser.add_argument(
-        "--role", help="its role: agent or observer; by hand also operator, approver or enroller (default: agent)"
+        "--role",
+        help="the node's role: agent or observer; with --realm-dir also operator, approver or enroller (default: "
+        "agent)",
     )
     parser.add_argument(
         "--agent",
         action="append",
         default=[],
         metavar="NAME",
-        help="an agent that it may host, or by hand '*'; repeatable",
+        help="an agent that the node may host; with --realm-dir, '*' allows any agent; repeatable",
     )
     parser.add_argument(
-        "--job", action="append", default=[], metavar="NAME", help="a sharding job that it may work on; repeatable"
+        "--job",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="a sharding job that the node may work on; repeatable",
     )
 
 
 def _request_words(parser: ArgumentParser) -> None:
     parser.add_argument("file", type=Path, metavar="REQUEST", help="the file to write the request to")
-    parser.add_argument("--key", type=Path, required=True, metavar="FILE", help="the newcomer's key, from identity new")
-    parser.add_argument("--joiner", type=Path, required=True, metavar="FILE", help="the realm's joiner.id")
+    parser.add_argument(
+        "--key",
+        type=Path,
+        required=True,
+        metavar="FILE",
+        help="the new node's key file, created by agentbus identity new",
+    )
+    parser.add_argument("--joiner", type=Path, required=True, metavar="FILE", help="the realm's joiner.id file")
     _wanted_words(parser, required=True)
 
 
@@ -174,11 +192,15 @@ def _asked(wanted: Wanted, realm: str) -> dict[str, Any]:
 
 
 def _vouch_words(parser: ArgumentParser) -> None:
-    parser.add_argument("identity", type=Path, metavar="IDENTITY", help="the vouching member's identity file")
-    parser.add_argument("request", type=Path, metavar="REQUEST", help="the newcomer's request")
+    parser.add_argument("identity", type=Path, metavar="IDENTITY", help="the identity file of the member that vouches")
+    parser.add_argument("request", type=Path, metavar="REQUEST", help="the request file of the new node")
     parser.add_argument("file", type=Path, metavar="VOUCHER", help="the file to write the voucher to")
     parser.add_argument(
-        "--valid", type=whole_seconds, default=86400, metavar="TIME", help="validity in seconds (default: 86400)"
+        "--valid",
+        type=whole_seconds,
+        default=86400,
+        metavar="TIME",
+        help="how long the voucher is valid (default: 86400 s)",
     )
 
 
@@ -191,11 +213,13 @@ def _vouch(arguments: Namespace) -> int:
 
     member, asked = Credentials.load(arguments.identity), read_application(arguments.request)
     if asked.realm != member.realm.realm:
-        raise UsageError(f"that is an application to realm {asked.realm!r}, and you are in {member.realm.realm!r}")
+        raise UsageError(f"the request is for realm {asked.realm!r}, but your identity is in {member.realm.realm!r}")
     if member.enrolled.role not in (*VOTERS, "operator"):
-        raise UsageError(f"who is enrolled as {member.enrolled.role!r} vouches for nobody: agents and operators do")
+        raise UsageError(
+            f"an identity with the role {member.enrolled.role!r} cannot vouch. Only agents and operators can"
+        )
     if asked.wanted.key == member.pair.key:
-        raise UsageError("nobody vouches for itself")
+        raise UsageError("an identity cannot vouch for itself. Ask another member")
     write_voucher(arguments.file, vouch(member.pair, asked.body, time() + arguments.valid))
     tell(arguments, {"vouched": str(arguments.file), "by": member.enrolled.node, **_asked(asked.wanted, asked.realm)})
     return 0
@@ -205,19 +229,27 @@ def _enroll_words(parser: ArgumentParser) -> None:
     _file(parser)
     _wanted_words(parser, required=False)
     parser.add_argument(
-        "--key", type=Path, metavar="FILE", help="the key to use (default: AGENTBUS_SEED, or a new key)"
+        "--key", type=Path, metavar="FILE", help="the key file to use (default: $AGENTBUS_SEED, otherwise a new key)"
     )
     parser.add_argument(
-        "--valid", type=whole_seconds, default=3600, metavar="TIME", help="validity in seconds (default: 3600)"
+        "--valid",
+        type=whole_seconds,
+        default=3600,
+        metavar="TIME",
+        help="how long the enrolment is valid (default: 3600 s)",
     )
-    parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="by hand: the realm's folder")
-    parser.add_argument("--joiner", type=Path, metavar="FILE", help="over the network: the realm's joiner.id")
-    parser.add_argument("--join-key", type=Path, metavar="FILE", help="over the network: the file with the join key")
+    parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="enroll locally, using the realm in this folder")
+    parser.add_argument(
+        "--joiner", type=Path, metavar="FILE", help="enroll over the network, using the realm's joiner.id file"
+    )
+    parser.add_argument(
+        "--join-key", type=Path, metavar="FILE", help="with --joiner: the file that contains the join key"
+    )
     parser.add_argument(
         "--request",
         type=Path,
         metavar="FILE",
-        help="over the network: a request, in place of --node, --role, --agent and --job",
+        help="with --joiner: a request file, which replaces --node, --role, --agent and --job",
     )
     parser.add_argument(
         "--voucher",
@@ -225,13 +257,13 @@ def _enroll_words(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="over the network: a voucher; the first is the sponsor's; repeatable",
+        help="with --joiner: a voucher file from a member; the first voucher names the sponsor; repeatable",
     )
     parser.add_argument(
         "--token",
         type=Path,
         metavar="FILE",
-        help="over the network: a token, in place of --node, --role, --agent and --job",
+        help="with --joiner: a token file, which replaces --node, --role, --agent and --job",
     )
 
 
@@ -241,22 +273,24 @@ def _enroll(arguments: Namespace) -> int:
 
     by_hand, over_bus = arguments.realm_dir is not None, arguments.joiner is not None
     if by_hand == over_bus:
-        raise UsageError("enroll by hand with --realm-dir, or over the bus with --joiner and what the realm demands")
+        raise UsageError("give either --realm-dir to enroll locally, or --joiner to enroll over the network")
     if by_hand and (arguments.join_key or arguments.token or arguments.request or arguments.voucher):
-        raise UsageError("--join-key, --token, --request and --voucher are for --joiner: by hand nothing is demanded")
+        raise UsageError(
+            "--join-key, --token, --request and --voucher are for --joiner. Leave them out with --realm-dir"
+        )
     if sum(each is not None for each in (arguments.node, arguments.request, arguments.token)) != 1:
-        raise UsageError("say what is asked for: --node, or a --request, or a --token, and one of them only")
+        raise UsageError("give exactly one of --node, --request and --token")
     if arguments.node is None and (arguments.role or arguments.agent or arguments.job):
-        raise UsageError("a --request or a --token says it all: leave --role, --agent and --job out")
+        raise UsageError("--role, --agent and --job cannot be combined with --request or --token")
     pending = arguments.file.with_name(f"{arguments.file.name}.key")
     pair = KeyPair.load(arguments.key) if arguments.key else KeyPair.from_environment()
     made_here = pair is None
-    if pair is None:  # after an attempt whose answer was lost the node's name is that key's
+    if pair is None:  # If the reply to an earlier attempt was lost, the node's name is bound to that key.
         pair = KeyPair.load(pending) if pending.exists() else KeyPair.create()
     wanted = _wanted(arguments, pair)
 
     def keep() -> None:
-        """A new key is kept before anything is issued to it."""
+        """Save a new key before anything is issued for it."""
         if made_here and not pending.exists():
             pair.save(pending)
 
@@ -277,7 +311,7 @@ def _enroll(arguments: Namespace) -> int:
 
 
 def _wanted(arguments: Namespace, pair: KeyPair) -> Wanted:
-    """What is asked for: as the words say, or an application, or a token."""
+    """Return the requested enrolment from the token, the request file or the options."""
     from agentbus.security.enroller._one_time_tokens import read_application, read_token
     from agentbus.security.realm._identity_issuer import Wanted
 
@@ -287,13 +321,13 @@ def _wanted(arguments: Namespace, pair: KeyPair) -> Wanted:
     if arguments.request is not None:
         wanted = read_application(arguments.request).wanted
         if wanted.key != pair.key:
-            raise UsageError("that is another key's application: give its key with --key")
+            raise UsageError("the request was made for another key. Give that key with --key")
         return wanted
     return _said(arguments, pair)
 
 
 def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
-    """What is asked for, as the words say."""
+    """Return the enrolment that the options request."""
     from agentbus.security.realm._identity_issuer import Wanted
 
     return Wanted(
@@ -306,7 +340,7 @@ def _said(arguments: Namespace, pair: KeyPair) -> Wanted:
 
 
 def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[[], None]) -> Credentials:
-    """The identity that an enroller has issued. `keep` is called before it is asked."""
+    """Request an identity from an enroller. `keep` is called before the request is sent."""
 
     from agentbus.security._credentials import Credentials, read_secret
     from agentbus.security._enrolment_renewal import NewcomerEvidence, join
@@ -326,7 +360,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     keep()
 
     def tell_of(puzzle: Challenge) -> None:
-        note(f"solving a puzzle of {puzzle.bits} bits, some {1 << puzzle.bits} hashes: a speed bump, no more")
+        note(f"solving a puzzle of {puzzle.bits} bits (proof of work, about {1 << puzzle.bits} hashes)")
 
     async def ask() -> Credentials:
         async with Node(identity=Identity(joiner)) as node:
@@ -348,7 +382,7 @@ def _rotate(arguments: Namespace) -> int:
     async def ask() -> Credentials:
         async with Node(identity=Identity(held)) as node:
             for _ in range(2):
-                with suppress(DeadlineExceeded):  # the answer may be lost: the seat is the new key's then
+                with suppress(DeadlineExceeded):  # If the reply was lost, the new key is already enrolled.
                     return await renewed(node, held, time(), fresh=fresh)
             return await renewed(node, held, time(), fresh=fresh)
 
@@ -360,10 +394,16 @@ def _rotate(arguments: Namespace) -> int:
 
 def _revoke_words(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "who", metavar="FILE|KEY|NODE", help="the identity's file, its public key (U...), or its node's name"
+        "who",
+        metavar="FILE|KEY|NODE",
+        help="the identity to revoke: its file, its public key (U...) or its node's name",
     )
     parser.add_argument("--realm-dir", type=Path, required=True, metavar="DIR", help="the realm's folder")
-    parser.add_argument("--no-push", action="store_true", help="change the files only; agentbus realm push tells later")
+    parser.add_argument(
+        "--no-push",
+        action="store_true",
+        help="change only the files; update the servers later with agentbus realm push",
+    )
 
 
 def _revoke(arguments: Namespace) -> int:
@@ -392,7 +432,7 @@ def _revoke(arguments: Namespace) -> int:
 
 
 def _keys_of(realm: RealmFolder, who: str) -> list[str]:
-    """The public key that was named, or all those of the node. Raises `ConfigurationError`."""
+    """Return the given public key, or all keys of the given node. Raises `ConfigurationError`."""
     from agentbus.security._keys import Kind, key_of, public_nkey
     from agentbus.security.realm._registry_file import read_books
 

@@ -1,8 +1,9 @@
-"""List the saved runs of federated learning, and give up a run.
+"""List the saved runs of federated learning, or drop a run.
 
-ls lists the last run of each federation, with its settings and the epsilon that it has spent. drop gives up a run, so
-that the next coordinator starts from its own weights. The learners need no change. A run cannot be dropped while its
-coordinator is at work.
+ls lists the latest run of each federation, with its settings and the privacy budget (epsilon) that it has spent.
+
+drop abandons a run, so that the next coordinator starts from its own weights. The learners need no change. You cannot
+drop a run while its coordinator is active.
 """
 
 from __future__ import annotations
@@ -25,12 +26,10 @@ COLUMNS = ("NAME", "STATE", "ROUND", "EPSILON", *(name.upper() for name in SETTI
 
 
 def configure(parser: ArgumentParser) -> None:
-    """Add the subcommands."""
     add_acts(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
-    """Run the chosen subcommand."""
     return ACTS[arguments.act].execute(arguments)
 
 
@@ -45,7 +44,11 @@ def _probability(text: str) -> float:
 
 def _configure_ls(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--delta", type=_probability, default=1e-5, metavar="P", help="the delta of the epsilon (default: 1e-5)"
+        "--delta",
+        type=_probability,
+        default=1e-5,
+        metavar="P",
+        help="the differential-privacy delta at which epsilon is reported (default: 1e-5)",
     )
     add_link(parser)
 
@@ -113,6 +116,6 @@ def _shown(epsilon: float | None) -> str:
 ACTS = {
     "ls": Act(summary="list the saved runs", configure=_configure_ls, execute=blocking(ls)),
     "drop": Act(
-        summary="give up a saved run, and report its epsilon", configure=_configure_drop, execute=blocking(drop)
+        summary="abandon a saved run, and report its epsilon", configure=_configure_drop, execute=blocking(drop)
     ),
 }

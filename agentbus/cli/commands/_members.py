@@ -1,7 +1,7 @@
-"""Show the nodes of a realm, their agents, and whether they are alive, suspect, failed or left.
+"""List the nodes of a realm with their agents and their state: alive, suspect, failed or left.
 
-The table is that of one node, because two nodes may differ for a moment. Any node with a `Membership` answers;
---seen-by chooses one.
+The table shows the view of a single node, because nodes can briefly disagree. Any node that runs a `Membership` agent
+can answer. Use --seen-by to choose the node.
 """
 
 from __future__ import annotations
@@ -23,13 +23,12 @@ from .._output import Screen
 
 TIMEOUT_S = 2.0
 WATCH_S = 1.0
-"""Seconds between two looks."""
+"""Seconds between two refreshes."""
 COLUMNS = ("NODE", "STATE", "SINCE", "INCARNATION", "AGENTS", "ACCUSED BY")
 NUMBERS = ("INCARNATION",)
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_link(parser)
     parser.add_argument("--seen-by", metavar="NODE", help="the node to ask (default: any)")
     parser.add_argument(
@@ -37,20 +36,19 @@ def configure(parser: ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait (default: {TIMEOUT_S:g})",
+        help=f"how long to wait for a reply (default: {TIMEOUT_S:g} s)",
     )
-    parser.add_argument("--watch", action="store_true", help="repeat until Ctrl-C")
+    parser.add_argument("--watch", action="store_true", help="refresh the table until Ctrl-C")
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints."""
 
     asyncio.run(show(arguments))
     return 0
 
 
 async def show(arguments: Namespace) -> None:
-    """Asks who is alive and shows it: once, or until it is cancelled."""
+    """Show the membership table once, or repeatedly with ``--watch``."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         with Screen(COLUMNS, NUMBERS, live=arguments.watch) as screen:
             while True:
@@ -65,7 +63,7 @@ async def show(arguments: Namespace) -> None:
 
 
 async def _ask(link: Link, arguments: Namespace) -> tuple[Word, ...]:
-    """What one node believes. Raises `NoResponders`, `DeadlineExceeded`."""
+    """Return one node's view of the members. Raises `NoResponders` or `DeadlineExceeded`."""
     subjects, name = Subjects(arguments.realm), full_name(MembersRequest)
     if arguments.seen_by is None:
         body, _ = await link.ask(subjects.any(name), b"", None, timeout_s=arguments.timeout)

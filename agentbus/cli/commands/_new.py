@@ -1,4 +1,4 @@
-"""Write a project to start from: an agent, its tests and a README."""
+"""Create a starter project with an agent, its tests and a README."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ FILES = ("agent.py", "test_agent.py", "README.md")
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("folder", type=Path, metavar="FOLDER", help="a new folder, or an empty one")
+    parser.add_argument(
+        "folder", type=Path, metavar="FOLDER", help="the folder for the project; it must be new or empty"
+    )
 
 
 def execute(arguments: Namespace) -> int:
-    """Writes the files, and says how to go on."""
 
     folder: Path = arguments.folder
     try:

@@ -1,6 +1,7 @@
-"""Show who is there: every agent that answers, and micro services of other frameworks (NATS ADR-32).
+"""List the running agents, and the NATS micro services of other frameworks (ADR-32).
 
-Counts are totals since the agent began. With --interval, or --watch, they are taken twice and rates are shown.
+The counts are totals since each agent started. With --interval or --watch, the command takes repeated samples and also
+shows message rates.
 """
 
 from __future__ import annotations
@@ -17,34 +18,38 @@ from .._output import Screen, note
 
 TIMEOUT_S = 2.0
 WATCH_S = 2.0
-"""Seconds between two samples unless it is said."""
+"""The default number of seconds between two samples."""
 COLUMNS = ("NAME", "NODE", "REALM", "STATE", "BEHAVIORS", "HANDLED", "RATE/S", "FAILED", "RESTARTS", "QUEUED", "UPTIME")
 NUMBERS = ("HANDLED", "RATE/S", "FAILED", "RESTARTS", "QUEUED", "UPTIME")
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    add_link(parser, realm=None, realm_help="show this realm's agents only")
+    add_link(parser, realm=None, realm_help="show only the agents of this realm")
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to listen, anew with each answer while some are missing (default: {TIMEOUT_S:g})",
+        help="how long to wait for replies; while agents are missing, each reply restarts the wait (default: "
+        f"{TIMEOUT_S:g} s)",
     )
-    parser.add_argument("--interval", type=seconds, metavar="TIME", help="seconds between two samples, for rates")
-    parser.add_argument("--watch", action="store_true", help="again and again, until Ctrl-C")
+    parser.add_argument(
+        "--interval",
+        type=seconds,
+        metavar="TIME",
+        help="the time between the two samples from which rates are computed",
+    )
+    parser.add_argument("--watch", action="store_true", help="refresh the table until Ctrl-C")
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints."""
 
     asyncio.run(show(arguments))
     return 0
 
 
 class Sample:
-    """Who answered, and when: `at_s` by the loop's time. `gaps`: what is missing."""
+    """The services that replied at loop time `at_s`. `gaps` describes the missing replies."""
 
     def __init__(self, services: list[Service], at_s: float, gaps: list[str]) -> None:
         self.services = services
@@ -53,14 +58,14 @@ class Sample:
         self._handled = {service.id: service.handled for service in services}
 
     def rate(self, service: Service, before: Sample | None) -> float | None:
-        """Messages a second since the sample before; None where there is none of this life of the agent."""
+        """Return the messages per second since the previous sample, or None if that sample lacks this agent."""
         if before is None or service.id not in before._handled:
             return None
         return max(0, service.handled - before._handled[service.id]) / max(self.at_s - before.at_s, 1e-9)
 
 
 async def show(arguments: Namespace) -> None:
-    """Asks who is there and shows it: once, or until it is cancelled."""
+    """Show the table of agents once, or repeatedly with ``--watch``."""
     interval_s = arguments.interval or (WATCH_S if arguments.watch else None)
     async with linked(arguments.url, arguments.realm or REALM, arguments.identity) as link:
         before: Sample | None = None
@@ -144,7 +149,7 @@ def _as_json(service: Service, rate: float | None) -> dict[str, Any]:
 
 
 def duration(value_s: float | None) -> str:
-    """Seconds for a person's eye, in the two largest units: ``3d04h``, ``2m05s``."""
+    """Format a duration in its two largest units, such as ``3d04h`` or ``2m05s``."""
     if value_s is None:
         return ""
     whole = int(value_s)

@@ -1,8 +1,10 @@
-"""Host agents until SIGTERM or Ctrl-C; then drain, and end.
+"""Run agents until SIGTERM or Ctrl-C, and then let their running handlers finish.
 
-An agent is MODULE:AGENT, a subclass of Agent or an instance in a Python module; the working folder is looked through,
-too. Constructor arguments come by --set: a JSON value, or a text where it is no JSON. KEY=VALUE is for every agent that
-takes KEY, NAME.KEY=VALUE for the agent of that name.
+Name each agent as MODULE:AGENT, where AGENT is a subclass or an instance of Agent in a Python module. Modules in the
+current folder are found, too.
+
+Pass constructor arguments with --set. KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE applies
+only to the agent called NAME. VALUE is parsed as JSON if possible, and is otherwise used as a string.
 """
 
 from __future__ import annotations
@@ -29,35 +31,39 @@ from .._user_imports import check_here, import_here, module_of
 LEVELS = ("debug", "info", "warning", "error", "critical")
 FORMATS = {"auto": None, "json": True, "console": False}
 DRAIN_S = 5.0
-"""The default of `Node`, which is not imported for the help."""
+"""The default of `Node`."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("agents", nargs="+", metavar="[NAME=]MODULE:AGENT", help="the agents to host")
+    parser.add_argument("agents", nargs="+", metavar="[NAME=]MODULE:AGENT", help="the agents to run")
     parser.add_argument(
-        "--name", action="append", default=[], help="of the agent; repeatable, for the agents without NAME= in order"
+        "--name",
+        action="append",
+        default=[],
+        help="the name of the agent; repeat it to name several agents in order, skipping those that have NAME=",
     )
     parser.add_argument(
         "--set", action="append", default=[], metavar="[NAME.]KEY=VALUE", help="a constructor argument; repeatable"
     )
     add_link(parser)
-    parser.add_argument("--node-name", metavar="NAME", help="of this node (default: made up)")
+    parser.add_argument("--node-name", metavar="NAME", help="the name of this node (default: a generated name)")
     parser.add_argument(
         "--drain",
         type=seconds,
         default=DRAIN_S,
         metavar="TIME",
-        help=f"seconds for which running handlers may go on after a stop (default: {DRAIN_S:g})",
+        help=f"how long running handlers may continue after a stop signal (default: {DRAIN_S:g} s)",
     )
-    parser.add_argument("--log-level", choices=LEVELS, default="info", help="what to log, and worse (default: info)")
+    parser.add_argument("--log-level", choices=LEVELS, default="info", help="minimum log level (default: info)")
     parser.add_argument(
-        "--log-format", choices=FORMATS, default="auto", help="auto: coloured on a terminal, else JSON lines"
+        "--log-format",
+        choices=FORMATS,
+        default="auto",
+        help="the log format; auto writes coloured text to a terminal, and JSON lines otherwise",
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Makes the agents and hosts them."""
 
     form = FORMATS[arguments.log_format]
     logs.configure(arguments.log_level, json=True if form is None and arguments.json else form)
@@ -86,7 +92,7 @@ async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """One ``--set``. `agent`: for that agent only; empty for all that take `key`."""
+    """One ``--set`` argument. If `agent` is empty, it applies to all agents that accept `key`."""
 
     agent: str
     key: str
@@ -95,18 +101,20 @@ class Setting:
 
 
 def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[str]) -> dict[str, Agent]:
-    """The agents by name; the name is empty for one that takes its node's.
+    """Create the agents and return them by name. The name is empty for an agent that is named after its node.
+
+    Every argument is either used or rejected with an explanation.
 
     Args:
-        words: ``[NAME=]MODULE:AGENT`` each.
-        names: for those without a name of their own, in order.
-        settings: ``[NAME.]KEY=VALUE`` each.
+        words: the ``[NAME=]MODULE:AGENT`` arguments.
+        names: the names for the agents without ``NAME=``, in order.
+        settings: the ``[NAME.]KEY=VALUE`` arguments.
 
     Raises:
-        UsageError: a word is malformed, a constructor argument is missing, or nobody takes one that was given.
-        AgentNotFound: a module that does not import, or has no such agent.
-        AgentExists: two agents of one name.
-        SubjectError: a name that can't be one.
+        UsageError: an argument is malformed, or a constructor argument is missing or not accepted by any agent.
+        AgentNotFound: a module cannot be imported, or does not contain the agent.
+        AgentExists: two agents have the same name.
+        SubjectError: a name is invalid.
         ConfigurationError: a constructor raised.
     """
     found = [_find(word) for word in words]
@@ -122,7 +130,7 @@ def make_agents(words: Sequence[str], names: Sequence[str], settings: Sequence[s
 
 
 def find_agent(target: str) -> type[Agent] | Agent:
-    """What ``MODULE:AGENT`` names. Raises `UsageError` and `AgentNotFound`."""
+    """Import the class or instance that ``MODULE:AGENT`` names. Raises `UsageError` or `AgentNotFound`."""
     module_name, colon, attribute = target.partition(":")
     if not colon:
         hint = f"{module_of(module_name)}:AGENT" if module_name else "MODULE:AGENT"
@@ -190,7 +198,7 @@ def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used
         return target
     parameters = _parameters(target)
     takes_any = any(p.kind is p.VAR_KEYWORD for p in parameters.values())
-    # First those for all, so that those for this agent win.
+    # The general settings come first, so that the settings for this agent override them.
     meant = [s for s in given if not s.agent and s.key in parameters] + [s for s in given if s.agent == name]
     for setting in meant:
         if setting.key not in parameters and not takes_any:
@@ -211,7 +219,7 @@ def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used
 
 
 def _parameters(target: type[Agent] | Agent) -> dict[str, inspect.Parameter]:
-    """What the constructor takes by name. `Agent.__new__` takes anything, so ``__init__`` is asked."""
+    """Return the constructor's named parameters. Inspect ``__init__``, because `Agent.__new__` accepts anything."""
     kind = target if isinstance(target, type) else type(target)
     if kind.__init__ is object.__init__:
         return {}

@@ -1,7 +1,7 @@
 """Run a nats-server with JetStream in the foreground, until SIGTERM or Ctrl-C.
 
-Programs of this user find it by its data folder without being told more; others need its user and password, which
-stand in credentials.json in that folder. The password is printed with --show-credentials only.
+Your own programs find the server automatically through its data folder. Other clients need the user name and password,
+which are stored in credentials.json in that folder. The password is printed only with --show-credentials.
 """
 
 from __future__ import annotations
@@ -33,41 +33,61 @@ if TYPE_CHECKING:
     from agentbus.security.realm._folder import RealmFolder
 
 LOOPBACK = ("127.", "::1", "localhost")
-SETTLED = "as of agentbus realm init; a realm that is there already stays as it is"
+SETTLED = "These options work as in agentbus realm init. They do not change an existing realm."
 SOON = timedelta(days=30)
-"""Less than that left of a certificate is told."""
+"""Warn if the certificate expires within this time."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("--port", type=port, default=4222, help="0 for any free one (default: 4222)")
+    parser.add_argument(
+        "--port", type=port, default=4222, help="the port to listen on; 0 picks a free port (default: 4222)"
+    )
     parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
-    parser.add_argument("--data", type=Path, metavar="DIR", help="its folder (default: that of embedded://)")
-    parser.add_argument("--secure", action="store_true", help="with identities: make a realm in its folder, or use it")
-    parser.add_argument("--config-only", action="store_true", help="print the configuration it would get, and end")
-    parser.add_argument("--show-credentials", action="store_true", help="print the password, too")
-    parser.add_argument("--max-payload", type=count, metavar="BYTES", help="the largest message (default: 1 MiB)")
+    parser.add_argument(
+        "--data", type=Path, metavar="DIR", help="the server's data folder (default: the folder that embedded:// uses)"
+    )
+    parser.add_argument(
+        "--secure",
+        action="store_true",
+        help="require identities; creates a secure realm in the data folder, or uses the existing one",
+    )
+    parser.add_argument("--config-only", action="store_true", help="print the server's configuration and exit")
+    parser.add_argument("--show-credentials", action="store_true", help="also print the password")
+    parser.add_argument(
+        "--max-payload", type=count, metavar="BYTES", help="the maximum size of a NATS message (default: 1 MiB)"
+    )
     parser.add_argument(
         "--sync-interval",
         type=_interval,
         metavar="TIME",
-        help="seconds after which stored messages are forced to the disk; always: before each is acknowledged",
+        help="how often stored messages are flushed to disk; 'always' flushes each message before it is acknowledged",
     )
-    parser.add_argument("--monitor-port", type=port, metavar="PORT", help="nats-server's HTTP monitoring, on 127.0.0.1")
-    parser.add_argument("--websocket", type=port, metavar="PORT", help="a websocket for web pages; 0 for any free port")
+    parser.add_argument(
+        "--monitor-port",
+        type=port,
+        metavar="PORT",
+        help="serve nats-server's HTTP monitoring on this port of 127.0.0.1",
+    )
+    parser.add_argument(
+        "--websocket",
+        type=port,
+        metavar="PORT",
+        help="accept WebSocket connections from browsers on this port; 0 picks a free port",
+    )
     parser.add_argument(
         "--origin",
         action="append",
         default=[],
         metavar="URL",
-        help="of the web pages that may use the websocket: http://localhost:3000; repeatable (default: any)",
+        help="allow WebSocket connections from pages of this origin, for example http://localhost:3000; "
+        "repeatable (default: any origin)",
     )
-    realm = parser.add_argument_group("the realm that --secure makes where there is none", SETTLED)
+    realm = parser.add_argument_group("options for the realm that --secure creates", SETTLED)
     add_founding(realm.add_argument, name="--realm-name")
 
 
 def _interval(text: str) -> str:
-    """A time as nats-server reads it."""
+    """Convert a time to the format of nats-server."""
     if text == "always":
         return text
     try:
@@ -78,7 +98,7 @@ def _interval(text: str) -> str:
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the server, or prints its configuration."""
+    """Run the server, or print its configuration."""
 
     if arguments.origin and arguments.websocket is None:
         raise UsageError("--origin is for a websocket: add --websocket PORT")
@@ -87,7 +107,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.secure:
         return serve_secure(arguments)
     if words := given(arguments):
-        raise UsageError(f"{', '.join(words)}: for a realm, which --secure makes")
+        raise UsageError(f"{', '.join(words)} can be used only with --secure, which creates a realm")
     options = _options(arguments)
     folder = arguments.data.absolute() if arguments.data else server_folder()
     if arguments.config_only:
@@ -102,7 +122,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _free(websocket: int) -> int:
-    """The websocket's port, which nobody uses; one of its own for 0. Raises `ServerFailed`."""
+    """Check that the WebSocket port is free, or pick a free port for 0. Raises `ServerFailed`."""
 
     try:
         return listen_once("127.0.0.1", websocket) if websocket else free_port("127.0.0.1", 0)
@@ -156,9 +176,12 @@ def _tell(arguments: Namespace, server: ForegroundServer) -> None:
 
 
 def serve_secure(arguments: Namespace) -> int:
-    """Makes a realm where there is none, and runs its server until SIGTERM or Ctrl-C."""
+    """Create the realm if necessary, and run its server and an enroller until SIGTERM or Ctrl-C."""
     if arguments.config_only or arguments.show_credentials:
-        raise UsageError("--secure knows no password: its configuration is a file in the realm that it makes")
+        raise UsageError(
+            "--secure uses no password, and its configuration is a file in the realm's folder. Leave out "
+            "--config-only and --show-credentials"
+        )
 
     folder = arguments.data or server_folder("secure")
     asyncio.run(_serve_realm(arguments, _realm(arguments, folder)))
@@ -191,7 +214,7 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
 
 
 def _warn(realm: RealmFolder) -> None:
-    """Says so when the server's certificate ends soon: then nobody connects any more."""
+    """Warn if the server's certificate expires soon. After that, no client can connect."""
     from agentbus.security.realm._certificates import end_of
 
     left = end_of(realm.certificate) - datetime.now(UTC)

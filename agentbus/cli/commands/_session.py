@@ -1,8 +1,12 @@
-"""Show and delete what agents remember of their conversations.
+"""List, show and delete sessions. A session is an agent's stored history of one conversation.
 
-ls: the sessions of all agents, or of one, the one that was used last first. show: what was said in a session; of tools
-only their names, because they may be given secrets. rm: delete sessions of an agent; a turn that uses one ends with an
-error. In a realm of identities, rm needs a node that is enrolled for the agent's name.
+ls lists the sessions of all agents or of one agent, most recently used first.
+
+show prints the messages of a session. For tool calls it prints only the tool's name, because arguments and results can
+contain secrets.
+
+rm deletes sessions of an agent. A running turn that uses a deleted session fails with an error. In a realm with
+identities, rm needs an identity that is enrolled for the agent's name.
 """
 
 from __future__ import annotations
@@ -28,34 +32,32 @@ COLUMNS = ("AGENT", "SESSION", "BYTES", "USED")
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_acts(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
     return ACTS[arguments.act].execute(arguments)
 
 
 def _ls_words(parser: ArgumentParser) -> None:
-    parser.add_argument("agent", nargs="?", default="*", metavar="AGENT", help="only sessions of this agent")
+    parser.add_argument("agent", nargs="?", default="*", metavar="AGENT", help="list only the sessions of this agent")
     add_link(parser)
 
 
 def _show_words(parser: ArgumentParser) -> None:
-    parser.add_argument("agent", metavar="AGENT", help="whose session it is")
-    parser.add_argument("session", metavar="SESSION", help="its name")
+    parser.add_argument("agent", metavar="AGENT", help="the agent that owns the session")
+    parser.add_argument("session", metavar="SESSION", help="the name of the session")
     add_link(parser)
 
 
 def _rm_words(parser: ArgumentParser) -> None:
-    parser.add_argument("agent", metavar="AGENT", help="whose sessions they are")
-    parser.add_argument("sessions", nargs="+", metavar="SESSION", help="the name of a session")
+    parser.add_argument("agent", metavar="AGENT", help="the agent that owns the sessions")
+    parser.add_argument("sessions", nargs="+", metavar="SESSION", help="the names of the sessions to delete")
     add_link(parser)
 
 
 async def ls(arguments: Namespace) -> None:
-    """All sessions, a line each."""
+    """Print one line for each session."""
     from agentbus.conversations import sessions
 
     agent = arguments.agent if arguments.agent == "*" else check_name(arguments.agent, "agent")
@@ -79,7 +81,7 @@ async def ls(arguments: Namespace) -> None:
 
 
 async def show(arguments: Namespace) -> None:
-    """What was said, in the order in which it was said."""
+    """Print the messages of a session in order."""
     from agentbus.conversations import sessions
 
     agent = check_name(arguments.agent, "agent")
@@ -96,7 +98,7 @@ async def show(arguments: Namespace) -> None:
 
 
 async def rm(arguments: Namespace) -> None:
-    """Deletes sessions, and says so of each."""
+    """Delete sessions, and confirm each deletion."""
     from agentbus.conversations import sessions
 
     agent = check_name(arguments.agent, "agent")
@@ -115,7 +117,7 @@ def _missing(agent: str, name: str) -> AgentNotFound:
 
 
 def _text(said: Said) -> str:
-    """The words. What a tool returned may have a secret that it was called with."""
+    """Return the message's text. A tool result is hidden, because it may repeat a secret argument."""
     return f"({len(said.text)} characters)" if said.role == "tool" else said.text
 
 
@@ -130,7 +132,7 @@ def _record(said: Said) -> dict[str, object]:
 
 
 def _lines(said: Said) -> Sequence[str]:
-    """A message for a person: its speaker, and its lines."""
+    """Format a message as lines that start with its role."""
     first, *more = _text(said).splitlines() or [""]
     speaker = f"{said.role} (withheld)" if said.withheld else said.role
     lines = [f"{speaker}: {first}".rstrip(), *(f"  {line}" for line in more)]
@@ -140,8 +142,8 @@ def _lines(said: Said) -> Sequence[str]:
 
 ACTS = {
     "ls": Act(
-        summary="show the sessions, their size and when they were used", configure=_ls_words, execute=blocking(ls)
+        summary="list the sessions with their size and time of last use", configure=_ls_words, execute=blocking(ls)
     ),
-    "show": Act(summary="show what was said in a session", configure=_show_words, execute=blocking(show)),
+    "show": Act(summary="print the messages of a session", configure=_show_words, execute=blocking(show)),
     "rm": Act(summary="delete sessions", configure=_rm_words, execute=blocking(rm)),
 }

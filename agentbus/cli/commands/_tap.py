@@ -1,9 +1,12 @@
-"""Show messages as they travel, decoded, until Ctrl-C.
+"""Print decoded messages live as they pass through the broker, until Ctrl-C.
 
-SUBJECT is a NATS subject or pattern; by default all events of the realm, REALM.ev.>. Requests go to REALM.to.>, answers
-and their parts to REALM.in.>. Agents describe the types of their
-messages. Of a type that nobody describes, and that --import, --descriptors and --proto do not name, the number and
-value of each field are shown. What a slow reader of this command's output misses is counted.
+SUBJECT is a NATS subject or wildcard pattern. The default, REALM.ev.>, matches all events of the realm. Requests use
+REALM.to.>, and replies use REALM.in.>.
+
+The command asks the running agents to describe their message types. You can also supply types with --import,
+--descriptors or --proto. For an unknown type, it prints the number and value of each field.
+
+If messages arrive faster than they can be printed, the command drops the oldest and reports how many it dropped.
 """
 
 from __future__ import annotations
@@ -32,53 +35,53 @@ if TYPE_CHECKING:
 
 
 WAITING = 10_000
-"""Undecoded frames kept for a slow reader; more drop the oldest."""
+"""The maximum number of frames that wait to be printed. Beyond it, the oldest are dropped."""
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("subject", nargs="?", metavar="SUBJECT", help="what to listen to (default: REALM.ev.>)")
+    parser.add_argument(
+        "subject", nargs="?", metavar="SUBJECT", help="the subject or pattern to subscribe to (default: REALM.ev.>)"
+    )
     parser.add_argument(
         "--type",
         action="append",
         default=[],
         dest="types",
-        help="only messages of this type, full or short; repeatable",
+        help="print only messages of this type, given by its full or short name; repeatable",
     )
-    parser.add_argument("--count", type=count, metavar="N", help="end after so many messages")
-    parser.add_argument("--timeout", type=seconds, metavar="TIME", help="end after so many seconds")
+    parser.add_argument("--count", type=count, metavar="N", help="exit after this many messages")
+    parser.add_argument("--timeout", type=seconds, metavar="TIME", help="exit after this time")
     add_link(parser)
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Listens, and prints."""
 
     asyncio.run(tap(arguments))
     return 0
 
 
 class Backlog:
-    """What has come and is not shown yet: bounded, drops the oldest."""
+    """A bounded queue of frames that drops the oldest. Frames are decoded only when they are printed."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[tuple[float, str, bytes, str, Headers | None]] = asyncio.Queue(WAITING)
         self.dropped = 0
 
     def put(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        """What a transport's receiver is called with."""
+        """Receive a message from the transport."""
         if self._queue.full():
             self._queue.get_nowait()
             self.dropped += 1
         self._queue.put_nowait((time.time(), subject, body, reply, headers))
 
     async def get(self) -> tuple[float, str, bytes, str, Headers | None]:
-        """The oldest, and when it came."""
+        """Return the oldest frame with its arrival time."""
         return await self._queue.get()
 
 
 async def tap(arguments: Namespace) -> None:
-    """Shows what comes until enough has, the time is over, or it is cancelled."""
+    """Print messages until ``--count`` or ``--timeout`` is reached, or the task is cancelled."""
     realm = check_name(arguments.realm, "realm")
     subject = check_subject(arguments.subject or f"{realm}.ev.>", pattern=True)
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
@@ -102,7 +105,7 @@ async def tap(arguments: Namespace) -> None:
 
 def _onlooker(arguments: Namespace) -> Onlooker | None:
     if arguments.identity is None:
-        return None  # the extra `security` is not needed then
+        return None  # Without an identity, the extra `security` is not needed.
     from .._frame_signatures import Onlooker
 
     return Onlooker(arguments.identity)

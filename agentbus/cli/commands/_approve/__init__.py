@@ -1,9 +1,13 @@
-"""Show the calls that wait for a person's approval, and say yes or no to one.
+"""List the calls that need human approval, and approve or reject them.
 
-ls: lists the waiting calls of the whole realm, those with the least time left first; with an ID, shows that call with
-its whole request. yes, no: shows the call, signs an answer to exactly this request, and sends it to the node where the
-call waits. The key is in --key FILE, or in the environment variable AGENTBUS_SEED. In a realm of identities, also give
-the enrolment.
+ls lists the waiting calls of the whole realm, most urgent first. With an ID, it shows that call and its complete
+request.
+
+yes approves a call, and no rejects it. Both show the call, sign a decision that is valid for exactly this request, and
+send the decision to the node where the call waits.
+
+Give the signing key with --key FILE or in the environment variable AGENTBUS_SEED. In a realm with identities, also give
+the key's enrolment.
 """
 
 from __future__ import annotations
@@ -18,30 +22,34 @@ TIMEOUT_S = 2.0
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("what", choices=["ls", "yes", "no"], help="list the waiting calls, or answer one")
-    parser.add_argument("id", nargs="?", default="", metavar="ID", help="the call's ID, from ls")
-    parser.add_argument("--reason", default="", metavar="TEXT", help="yes, no: the reason, which is signed, too")
-    parser.add_argument("--key", metavar="FILE", help="yes, no: the file with the signing key, of mode 0600")
-    parser.add_argument("--enrolment", metavar="FILE", help="yes, no: the file with the key's signed enrolment")
+    parser.add_argument(
+        "what", choices=["ls", "yes", "no"], help="list the waiting calls, approve a call, or reject a call"
+    )
+    parser.add_argument("id", nargs="?", default="", metavar="ID", help="the ID of the call, as shown by ls")
+    parser.add_argument(
+        "--reason", default="", metavar="TEXT", help="with yes or no: a reason to include in the signed decision"
+    )
+    parser.add_argument(
+        "--key", metavar="FILE", help="with yes or no: the file with the signing key; its mode must be 0600"
+    )
+    parser.add_argument("--enrolment", metavar="FILE", help="with yes or no: the file with the key's signed enrolment")
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait (default: {TIMEOUT_S:g})",
+        help=f"how long to wait for replies (default: {TIMEOUT_S:g} s)",
     )
     add_link(parser)
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, or answers, and prints."""
 
     if arguments.what == "ls" and (arguments.reason or arguments.key or arguments.enrolment):
         raise UsageError("--reason, --key and --enrolment go with yes and no: agentbus approve yes ID")
     if arguments.what != "ls" and not arguments.id:
-        raise UsageError(f"{arguments.what} to which call? agentbus approve ls shows their IDs")
+        raise UsageError(f"{arguments.what} needs the ID of a call. agentbus approve ls shows the IDs")
     from ._approvals import answer, show
 
     asyncio.run(show(arguments) if arguments.what == "ls" else answer(arguments))

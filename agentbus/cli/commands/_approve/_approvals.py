@@ -1,6 +1,7 @@
-"""Calls that wait for a person, as ``agentbus approve`` shows and answers them.
+"""List the calls that wait for approval, and sign decisions about them.
 
-What is signed is worked out from what was shown: a desk's own word for what a request is does not count.
+The signed digest is computed from the request that was shown to the user. The node's own description of the request is
+not trusted.
 """
 
 from __future__ import annotations
@@ -40,20 +41,23 @@ NUMBERS = ("LEFT",)
 
 
 class _Waiting(NamedTuple):
-    """A call, and the desk that told of it."""
+    """A waiting call, and the reply of the node that reported it."""
 
     desk: WaitingReply
     call: WaitingCall
 
 
 async def show(arguments: Namespace) -> None:
-    """Shows what waits, or one call. Raises `NoResponders` where there is no desk, `Refused` for no such call."""
+    """List the waiting calls, or show one call.
+
+    Raises `NoResponders` if no node hosts `Approvals`, and `Refused` if the call does not exist.
+    """
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
-    known.add_own()  # a tool's arguments are in one of them
+    known.add_own()  # Tool arguments use a built-in type.
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         desks = await _ask(link, arguments, arguments.id)
         if arguments.id:
-            _one(desks, arguments)  # raises, when it is none
+            _one(desks, arguments)  # Raises if the call does not exist.
     waiting = sorted(
         (_Waiting(desk, call) for desk in desks for call in desk.calls), key=lambda each: each.call.remaining_ms
     )
@@ -68,14 +72,14 @@ async def show(arguments: Namespace) -> None:
         output.table(COLUMNS, rows, NUMBERS)
     for desk in desks:
         if desk.more:
-            output.note(f"{desk.more} more wait at node {desk.node}, too many to be shown at once")
+            output.note(f"{desk.more} more wait at node {desk.node}; they are too many to show at once")
 
 
 async def answer(arguments: Namespace) -> None:
-    """Answers one call. Raises `Refused`, `Unauthorized` when that does not count, and why."""
+    """Approve or reject one call. Raises `Refused` or `Unauthorized` if the decision is not accepted."""
     pair, enrolment = _person(arguments)
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
-    known.add_own()  # a tool's arguments are in one of them
+    known.add_own()  # Tool arguments use a built-in type.
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         each = _one(await _ask(link, arguments, arguments.id), arguments)
         signed = signed_answer(
@@ -111,13 +115,15 @@ async def answer(arguments: Namespace) -> None:
 
 
 def _person(arguments: Namespace) -> tuple[KeyPair, bytes]:
-    """Who answers: the key, and its enrolment or nothing. Raises `ConfigurationError`."""
+    """Return the approver's key and its enrolment, which may be empty. Raises `ConfigurationError`."""
     pair = KeyPair.load(arguments.key) if arguments.key else KeyPair.from_environment()
     if pair is None and arguments.identity is not None:
         held = arguments.identity.credentials
         return held.pair, held.enrolment
     if pair is None:
-        raise UsageError("sign with which key? Say --key FILE, or set AGENTBUS_SEED; agentbus identity new makes one")
+        raise UsageError(
+            "no signing key was given. Use --key FILE, or set AGENTBUS_SEED. agentbus identity new creates a key"
+        )
     if not arguments.enrolment:
         return pair, b""
     try:
@@ -132,28 +138,30 @@ async def _ask(link: Link, arguments: Namespace, id: str) -> list[WaitingReply]:
     bodies = await link.collect(subject, request, timeout_s=arguments.timeout)
     desks = [desk for body in bodies if (desk := _parsed(WaitingReply, body)) is not None and desk.node]
     if not desks:
-        text = f"no node of realm {arguments.realm!r} has a desk for approvals: does one host Approvals?"
+        text = f"no node of realm {arguments.realm!r} handles approvals. Check that a node hosts Approvals"
         raise NoResponders(text)
     return sorted(desks, key=lambda desk: desk.node)
 
 
 def _one(desks: list[WaitingReply], arguments: Namespace) -> _Waiting:
-    """The call of the number that was given. Raises `Refused` when there is none, or what is told of it differs."""
+    """Return the call with the given ID. Raises `Refused` if it is missing, ambiguous or incomplete."""
     id: str = arguments.id  # noqa: A001 - as everywhere here
     found = [_Waiting(desk, call) for desk in desks for call in desk.calls if call.id == id]
     if not found:
         shows = again(arguments, "approve", "ls")
-        raise Refused(f"no call {id!r} waits: it was decided, or its time is over; {shows} shows what does")
+        raise Refused(
+            f"no call {id!r} waits. It was already decided, or it has expired. Run {shows} to list the waiting calls"
+        )
     if len(found) > 1:
         nodes = ", ".join(each.desk.node for each in found)
-        raise Refused(f"call {id!r}: several desks claim it ({nodes}): one of them lies, so nothing was signed")
+        raise Refused(f"several nodes claim call {id!r} ({nodes}). At least one claim is false, so nothing was signed")
     if len(found[0].call.payload) != found[0].call.payload_size:
-        raise Refused(f"call {id!r}: its request was not told whole, so nothing was signed")
+        raise Refused(f"the request of call {id!r} arrived incomplete, so nothing was signed")
     return found[0]
 
 
 def _parsed(kind: type[Any], body: bytes) -> Any:
-    """The message; None for what is none: others may speak on the subject."""
+    """Parse a message, or return None. Other programs may publish on the same subject."""
     try:
         return kind.FromString(body)
     except DecodeError:
@@ -195,12 +203,12 @@ def _text(call: WaitingCall, known: KnownTypes, arguments: Namespace) -> str:
 
 
 def _seen(call: WaitingCall, known: KnownTypes) -> Seen:
-    """The request as JSON, where all of it is known here; else its fields by number."""
+    """Decode the request as JSON if all its fields are known, and otherwise list its fields by number."""
     kind = known.get(call.type)
     if kind is None:
         note = f"type {call.type} is not known here"
     elif not _whole(kind, call.payload):
-        note = f"it has fields that the {call.type} known here has not"
+        note = f"it has fields that the local version of {call.type} lacks"
     else:
         try:
             return Seen(subject="", type=call.type, message=known.read(call.type, call.payload), body=call.payload)
@@ -210,11 +218,11 @@ def _seen(call: WaitingCall, known: KnownTypes) -> Seen:
 
 
 def _whole(kind: type[Message], payload: bytes) -> bool:
-    """Whether the type says all that is in there: an agent with a newer one would see more than is shown here."""
+    """Return whether the type covers every field. If not, an agent with a newer type sees more than the user does."""
     try:
         message = kind.FromString(payload)
     except DecodeError:
-        return True  # nothing is read of it, which is told
+        return True  # The caller reports that the payload is unreadable.
     size = message.ByteSize()
     message.DiscardUnknownFields()
     return message.ByteSize() == size

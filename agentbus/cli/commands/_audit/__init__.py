@@ -1,9 +1,15 @@
-"""Verify and show an audit log in a folder, offline.
+"""Verify and read an audit log in a folder. No broker is needed.
 
-verify: compares the whole log with its checkpoint and with the witnesses'; names the first altered record. prove:
-prints a proof that a record is in the log, which anybody can check. show: prints records, oldest first; with --about
-what led to a message, and what followed from it. tail: prints the newest records, with --follow also new ones as a
-checkpoint covers them. Altered records are not shown, but named. The exit status is 1 if anything is wrong.
+verify checks the whole log against its signed checkpoint and the checkpoints of its witnesses. It reports the first
+altered record.
+
+prove prints a proof that a record is in the log. Anybody can check this proof.
+
+show prints records, oldest first. With --about, it prints the causes and effects of one message.
+
+tail prints the newest records. With --follow, it also prints new records as soon as a checkpoint covers them.
+
+Altered records are reported, but their content is not shown. The exit status is 1 if a check fails.
 """
 
 from __future__ import annotations
@@ -20,18 +26,23 @@ MOST = 1000
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
-    parser.add_argument("what", choices=["verify", "prove", "show", "tail"], help="what to do")
-    parser.add_argument("folder", metavar="DIR", help="the log's folder")
-    parser.add_argument("index", nargs="?", type=_index, metavar="INDEX", help="prove, show: the record's number")
+    parser.add_argument("what", choices=["verify", "prove", "show", "tail"], help="the subcommand")
+    parser.add_argument("folder", metavar="DIR", help="the folder that contains the log")
+    parser.add_argument(
+        "index",
+        nargs="?",
+        type=_index,
+        metavar="INDEX",
+        help="with prove or show: the number of the record, counted from 0",
+    )
     parser.add_argument(
         "--key",
         dest="keys",
         action="append",
         default=[],
         metavar="KEY",
-        help="the log's verifier key, or a witness's, as name+id+base64, or a file of them, one a line; "
-        "repeatable. Without the log's, signatures are not verified",
+        help="the verifier key of the log or of a witness, written as name+id+base64, or a file with one key per "
+        "line; repeatable. Signatures are verified only if you give the log's key",
     )
     parser.add_argument(
         "--checkpoint",
@@ -39,33 +50,32 @@ def configure(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="verify: a checkpoint from a witness; repeatable",
+        help="with verify: a checkpoint file from a witness; repeatable",
     )
     parser.add_argument(
         "--quorum",
         type=count,
         metavar="N",
-        help="verify: how many witnesses must have cosigned the checkpoint in the folder (default: all whose keys "
-        "are given)",
+        help="with verify: how many witnesses must have cosigned the log's checkpoint (default: every witness "
+        "whose key is given)",
     )
     parser.add_argument(
         "-n",
         dest="count",
         type=count,
         metavar="N",
-        help=f"show, tail: records (default: {SHOWN}; with --about {MOST:,} messages)",
+        help=f"with show or tail: the number of records to print (default: {SHOWN}, or {MOST:,} messages with --about)",
     )
     parser.add_argument(
         "--about",
         metavar="ID",
-        help="show: the message of that id, what led to it, and what followed from it, as agentbus why does",
+        help="with show: print the message with this ID, its causes and its effects, as agentbus why does",
     )
-    parser.add_argument("--follow", action="store_true", help="tail: go on, until Ctrl-C")
+    parser.add_argument("--follow", action="store_true", help="with tail: keep printing new records until Ctrl-C")
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Reads, and prints."""
 
     if arguments.index is not None and arguments.what not in ("prove", "show"):
         raise UsageError(f"{arguments.what} takes no INDEX: agentbus audit {arguments.what} DIR")
@@ -81,7 +91,7 @@ def execute(arguments: Namespace) -> int:
             return verify_folder(arguments)
         case "prove":
             if arguments.index is None:
-                raise UsageError("prove which record? agentbus audit prove DIR INDEX")
+                raise UsageError("prove needs the number of a record: agentbus audit prove DIR INDEX")
             return prove(arguments)
         case "show":
             if not arguments.about:

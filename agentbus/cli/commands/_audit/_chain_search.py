@@ -1,4 +1,4 @@
-"""One chain of an audit log: the messages that led to one, and those that followed from it, as a tree. Pure."""
+"""Find the causes and effects of one message in an audit log, and print them for ``audit show --about``."""
 
 from __future__ import annotations
 
@@ -24,22 +24,22 @@ COLUMNS = ("INDEX", "TIME", "ID", "MESSAGE")
 NUMBERS = ("INDEX",)
 Numbered = tuple[int, Record]
 Entries = Callable[[], Iterable[tuple[int, bytes]]]
-"""Begins to read the log anew: the number and the bytes of each record."""
+"""Reads the log from the start, and yields the index and the bytes of each record."""
 _PLACE = re.compile(rb":\d+:\d+")
-"""The end of a message's id."""
+"""The ``:epoch:sequence`` suffix of a message ID."""
 
 
 def key_of(message_id: str) -> object:
-    """The same for both ways to write an id: an answer may name its request without the sender."""
+    """Return a key that is equal for both forms of an ID. A reply may name its request without the sender."""
     place = place_of(message_id)
     return message_id if place == (-1, -1) else place
 
 
 class Sought:
-    """Ids that are looked for in a log. Few records are decoded for that: those whose bytes have one of the ids.
+    """A set of message IDs to search for. To save time, only records whose bytes contain an ID are decoded.
 
     Attributes:
-        keys: what `key_of` makes of them.
+        keys: the result of `key_of` for each ID.
     """
 
     def __init__(self, message_id: str) -> None:
@@ -49,7 +49,6 @@ class Sought:
         self.add(message_id)
 
     def add(self, message_id: str) -> None:
-        """Looks for this one, too."""
         key = key_of(message_id)
         if message_id and key not in self.keys:
             self.keys.add(key)
@@ -60,7 +59,7 @@ class Sought:
                 self._places.add(b":" + b":".join(text.rsplit(b":", 2)[1:]))
 
     def read(self, entry: bytes) -> Record | None:
-        """The record, if it may have one of the ids."""
+        """Decode the record if it may contain one of the IDs."""
         if self._places.isdisjoint(_PLACE.findall(entry)) and not any(text in entry for text in self._others):
             return None
         try:
@@ -70,12 +69,12 @@ class Sought:
 
 
 def first_of(read: Entries, wanted: str) -> str:
-    """The id of the first message of a chain, as far as the log tells.
+    """Return the ID of the earliest message of a chain that the log knows about.
 
     Args:
         wanted: the id of a message, of a job, or of a call of a model or tool.
     """
-    for _ in range(3):  # from an answer to its request, and from there to a cause that was not recorded
+    for _ in range(3):  # Go from a reply to its request, and then to a cause that was not recorded.
         sought, key, above = Sought(wanted), key_of(wanted), ""
         for _, entry in read():
             if (record := sought.read(entry)) is None:
@@ -92,9 +91,9 @@ def first_of(read: Entries, wanted: str) -> str:
 
 
 def members(read: Entries, first: str) -> list[int]:
-    """The numbers of the records of the chain that begins with that message."""
+    """Return the indexes of the records in the chain that starts with `first`."""
     sought, found = Sought(first), list[int]()
-    for _ in range(2):  # a record may be older than the one that tells that its cause belongs to the chain
+    for _ in range(2):  # A record can precede the record that links its cause to the chain.
         found.clear()
         for index, entry in read():
             if (record := sought.read(entry)) is None:
@@ -108,10 +107,10 @@ def members(read: Entries, first: str) -> list[int]:
 
 
 class LoggedChain:
-    """A chain as a tree: one line for all records of a message.
+    """A chain of messages as a tree, with one line for all records of a message.
 
     Args:
-        records: those of the chain.
+        records: the records of the chain.
         first: the id of its first message.
         wanted: the id that was asked for.
     """
@@ -136,7 +135,7 @@ class LoggedChain:
         self.size = self._tree.size
 
     def rows(self, known: KnownTypes, limit: int) -> Iterator[tuple[str, str, str, str]]:
-        """The messages for people, as `COLUMNS`: at most `limit`, the nearest to the wanted one."""
+        """Yield table rows for at most `limit` messages, preferring those nearest to the requested message."""
         for here, lasts, hidden in self._tree.branches(limit):
             lead = "".join("   " if last else "│  " for last in lasts[:-1])
             lead += ("└─ " if lasts[-1] else "├─ ") if lasts else ""
@@ -153,7 +152,7 @@ class LoggedChain:
 
 
 def show_chain(arguments: Namespace) -> int:
-    """Prints the chain to which a message belongs; 1 when the log has none, or a record is not as it was logged."""
+    """Print the chain of a message. Return 1 if the log has no such chain, or if a record was altered."""
     shown, known = Shown(arguments), types_for(arguments)
     first = first_of(shown.entries, arguments.about)
     found = [each for index in members(shown.entries, first) for each in shown.records(index, 1)]

@@ -1,4 +1,4 @@
-"""What a record of an audit log says: a row for people, an object for programs. Pure."""
+"""Format audit records as table rows or JSON objects. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ _OWN = "agentbus.wire.v1."
 _TALK = {f"{_OWN}Ask": "asks", f"{_OWN}Part": "answers"}
 _LISTENERS = "all listeners"
 _PLACES = {"any": "any agent", "all": "all agents", "call": "all bidders", "ev": _LISTENERS, "log": _LISTENERS}
-"""Who gets a message that is for nobody by name, by the subject's second token."""
+"""Describes the recipients of a message that has no named recipient. The key is the subject's second token."""
 
 
 def sender(record: Record) -> str:
-    """Who has sent the message, or decided; empty if it is not known."""
+    """Return the agent that sent the message or made the decision, or an empty string if it is unknown."""
     return record.peer if record.kind in (Kind.RECEIVED, Kind.DONE) else record.agent
 
 
 def recipient(record: Record) -> str:
-    """The agent that got the message, of an answer the node; empty for no single one."""
+    """Return the receiving agent, or the receiving node for a reply. It is empty if there is no single recipient."""
     if record.kind is not Kind.SENT:
         return record.agent if record.kind in (Kind.RECEIVED, Kind.DONE) else ""
     tokens = record.subject.split(".")
@@ -38,16 +38,19 @@ def recipient(record: Record) -> str:
 
 
 def links(record: Record) -> tuple[str, str]:
-    """The record's own id, and that of its cause; empty for none. The id is that of a message, or of a call of a model
-    or tool. A decision about a job has none: the job is its cause."""
+    """Return the record's own ID and the ID of its cause. Either may be empty.
+
+    An ID belongs to a message, a model call or a tool call. A decision about a job has no ID of its own, and its cause
+    is the job.
+    """
     if record.type != DECISION:
         return record.message_id, record.cause
-    cause = record.cause or _facts(record).get("message", "")  # the latter in records of earlier versions
+    cause = record.cause or _facts(record).get("message", "")  # Earlier versions stored the cause in the facts.
     return (record.subject, str(cause)) if cause else ("", record.subject)
 
 
 def content(record: Record, known: KnownTypes) -> object:
-    """The payload as JSON has it: the message, or text. None if it is not in the log, or can't be read."""
+    """Return the payload as a JSON value or a string, or None if it is missing or unreadable."""
     if known.get(record.type) is not None:
         try:
             return known.read(record.type, record.payload) if record.payload else None
@@ -55,12 +58,12 @@ def content(record: Record, known: KnownTypes) -> object:
             return None
     text = as_text(record.payload) if record.payload else None
     if isinstance(text, str) and printable(text) != text and fields_of(record.payload) is not None:
-        return None  # a message of an unknown type, whose numbers and lengths happen to be white space
+        return None  # This is a message of an unknown type whose tags and lengths happen to be whitespace.
     return text
 
 
 def words(record: Record, known: KnownTypes) -> str:
-    """The payload and the outcome for people."""
+    """Format the payload and the outcome as readable text."""
     ended = (record.outcome,) if record.outcome else ()
     if not record.payload:
         kept = f"sha256:{record.digest.hex()[:16]}" if record.digest else "not kept"
@@ -80,7 +83,7 @@ def words(record: Record, known: KnownTypes) -> str:
 
 
 def row(index: int, record: Record, known: KnownTypes, longest: int) -> list[str]:
-    """The cells of `COLUMNS`, with at most `longest` characters of the payload."""
+    """Return the cells for `COLUMNS`. The payload is cut to `longest` characters."""
     own, cause = links(record)
     text = words(record, known)
     return [
@@ -97,7 +100,7 @@ def row(index: int, record: Record, known: KnownTypes, longest: int) -> list[str
 
 
 def as_json(index: int, record: Record, known: KnownTypes) -> Mapping[str, Any]:
-    """All that there is of it, for `json.dumps`."""
+    """Return all fields of the record for JSON output."""
     own, cause = links(record)
     return {
         "index": index,
@@ -123,7 +126,7 @@ def as_json(index: int, record: Record, known: KnownTypes) -> Mapping[str, Any]:
 
 
 def moment(at_us: int) -> str:
-    """A time as ISO 8601 has it; the number, when no calendar has it."""
+    """Format a time as ISO 8601, or as a number if it is out of range."""
     try:
         return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at_us)).isoformat(timespec="microseconds")
     except OverflowError:
@@ -131,12 +134,12 @@ def moment(at_us: int) -> str:
 
 
 def time_of(record: Record) -> str:
-    """When it was, for people: UTC, to the millisecond."""
+    """Format the record's time in UTC, to the millisecond."""
     return moment(record.at_us).replace("T", " ").removesuffix("+00:00")[:-3]
 
 
 def sentence(records: Sequence[Record], known: KnownTypes) -> str:
-    """What all records of one message say: who has said what to whom, and how that ended."""
+    """Summarize the records of one message: its sender, recipient, content and outcome."""
     record = max(records, key=lambda each: (bool(each.payload), each.size))
     who, to, kind = sender(record), _to(record), _short(record.type)
     said = words(record, known)
@@ -154,7 +157,7 @@ def _short(type_name: str) -> str:
 
 
 def _to(record: Record) -> str:
-    """The recipient, or who else gets a message."""
+    """Return the recipient's name, or a description of the group of recipients."""
     if (name := recipient(record)) or record.kind is not Kind.SENT:
         return name
     tokens = record.subject.split(".", 3)
@@ -163,12 +166,12 @@ def _to(record: Record) -> str:
 
 
 def _facts(record: Record) -> Mapping[str, Any]:
-    """The reasons of a decision; empty if its payload is none."""
+    """Return the facts behind a decision, or an empty mapping if the payload is not a decision."""
     said = as_text(record.payload)
     facts: object = cast("dict[str, Any]", said).get("facts") if isinstance(said, dict) and "what" in said else None
     return cast("dict[str, Any]", facts) if isinstance(facts, dict) else {}
 
 
 def _quoted(value: object) -> str:
-    """A value in JSON, so that nothing in a text looks like its end. (Large numbers of messages are texts in JSON.)"""
+    """Quote a value as JSON, so that its end is unambiguous. Protobuf's JSON holds large integers as strings."""
     return value if isinstance(value, str) and value.isdecimal() else json_text(value)

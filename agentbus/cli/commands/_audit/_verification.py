@@ -1,4 +1,4 @@
-"""A log's files as ``agentbus audit`` verifies, proves and shows them."""
+"""Read the files of an audit log for ``audit verify``, ``prove``, ``show`` and ``tail``."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from ..._types._registry import KnownTypes, load_types
 from ._record_output import COLUMNS, NUMBERS, as_json, row
 
 FOLLOW_S = 0.5
-"""Seconds between two looks at the checkpoint."""
+"""Seconds between two polls of the checkpoint."""
 LISTED = 20
-"""Findings that people are shown."""
+"""The maximum number of findings in text output."""
 PAYLOAD = 200
-"""Characters of a payload that a table shows."""
+"""The maximum number of payload characters in a table."""
 
 
 def verify_folder(arguments: Namespace) -> int:
-    """Verifies; 1 when something is wrong."""
+    """Verify the whole log. Return 1 if a check fails."""
     keys = _keys(arguments.keys)
     witnesses = sum(key.kind != NOTE for key in keys)
     if arguments.quorum is not None and arguments.quorum > witnesses:
@@ -47,7 +47,7 @@ def verify_folder(arguments: Namespace) -> int:
 
 
 def prove(arguments: Namespace) -> int:
-    """Prints a proof, and verifies it; 1 when it does not hold."""
+    """Print an inclusion proof and verify it. Return 1 if the proof is invalid."""
     note, checkpoint, reader = _open(arguments)
     index = arguments.index
     entry = reader.record(index)
@@ -79,14 +79,14 @@ def prove(arguments: Namespace) -> int:
 
 
 def show(arguments: Namespace) -> int:
-    """Prints records from INDEX on, by default from the first; 1 when one is not as it was logged."""
+    """Print records from INDEX, or from the start. Return 1 if a record was altered."""
     shown, known = Shown(arguments), types_for(arguments)
     print_records(arguments, shown.records(arguments.index or 0, arguments.count), known, head=True)
     return shown.ended()
 
 
 def tail(arguments: Namespace) -> int:
-    """Prints the newest records; with ``--follow`` those that come. 1 when one is not as it was logged."""
+    """Print the newest records, and with ``--follow`` all later ones. Return 1 if a record was altered."""
     shown, known = Shown(arguments), types_for(arguments)
     print_records(arguments, shown.records(max(0, shown.size - arguments.count), arguments.count), known, head=True)
     while arguments.follow:
@@ -108,7 +108,7 @@ def _open(arguments: Namespace) -> tuple[Note, Checkpoint, Reader]:
 
 
 def types_for(arguments: Namespace) -> KnownTypes:
-    """The types in which a log's payloads are read."""
+    """Load the message types that are used to decode the log's payloads."""
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     known.add_own()
     return known
@@ -129,22 +129,22 @@ def _content(name: str) -> bytes:
 
 
 def _keys(words: Iterable[str]) -> list[Key]:
-    """The keys that are given: each is one, or names a file of them."""
+    """Parse the ``--key`` arguments. Each is a key or the name of a file of keys."""
     keys: list[Key] = []
     for word in words:
         try:
             texts = _content(word).decode().splitlines() if os.path.isfile(word) else [word]
         except UnicodeDecodeError:
-            raise ConfigurationError(f"{word}: not a file of keys: it is no text") from None
+            raise ConfigurationError(f"{word} is not a file of keys, because it is not text") from None
         keys.extend(Key.parse(text) for text in texts if text.strip() and not text.startswith("#"))
     return keys
 
 
 class Shown:
-    """Records of a log, each compared with the checkpoint before it is shown.
+    """Reads the records of a log, and verifies each against the checkpoint before it is shown.
 
     Attributes:
-        size: records under the checkpoint.
+        size: the number of records that the checkpoint covers.
     """
 
     def __init__(self, arguments: Namespace) -> None:
@@ -154,12 +154,12 @@ class Shown:
         self.look()
 
     def look(self) -> None:
-        """Reads the checkpoint anew."""
+        """Read the checkpoint again."""
         _, self._checkpoint, self._reader = _open(self._arguments)
         self.size = self._checkpoint.size
 
     def records(self, first: int, count: int) -> Iterator[tuple[int, Record]]:
-        """Those that are as they were logged; the others are told of."""
+        """Yield the intact records, and report the altered records on standard error."""
         for index, entry in self._reader.records(first):
             if index >= first + count:
                 return
@@ -173,7 +173,7 @@ class Shown:
                 output.note(f"record {index}: {error}")
 
     def entries(self) -> Iterator[tuple[int, bytes]]:
-        """The bytes of all records, not compared with anything: to look for some."""
+        """Yield the bytes of all records without verification. Use this only for searching."""
         return self._reader.records()
 
     def _as_logged(self, index: int, entry: bytes) -> bool:
@@ -184,7 +184,7 @@ class Shown:
         return verify_inclusion(leaf_hash(entry), index, self.size, proof, self._checkpoint.root)
 
     def ended(self) -> int:
-        """Tells what was not verified; the exit status."""
+        """Report what could not be verified, and return the exit status."""
         if self._wrong:
             output.note(f"the log was altered: agentbus audit verify {shell_word(self._arguments.folder)}")
         elif not self._signed:
@@ -220,7 +220,7 @@ def _lines(report: Report, signed: bool) -> Iterator[str]:
 
 
 def _confirmed(witnessed: int, size: int) -> str:
-    """How far a log without a fault is what was logged: its own key can sign another history, too."""
+    """Describe how much of an intact log is confirmed. The log's own key could also have signed another history."""
     if witnessed >= size:
         return "all is as it was logged"
     if witnessed:
@@ -248,7 +248,7 @@ def _told(report: Report, signed: bool) -> Mapping[str, Any]:
 def print_records(
     arguments: Namespace, records: Iterable[tuple[int, Record]], known: KnownTypes, *, head: bool
 ) -> None:
-    """Prints records: objects, or rows, below the names of the columns if `head` says so."""
+    """Print records as JSON objects or table rows. If `head` is true, print the column names first."""
     if arguments.json:
         for index, record in records:
             output.record(as_json(index, record, known))

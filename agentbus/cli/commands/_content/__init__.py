@@ -1,8 +1,9 @@
-"""Keep files and folders of any size in this user's store, and get them from other nodes.
+"""Keep files and folders of any size in your local content store, and download them from other nodes.
 
-Content has an address, which is computed from its bytes: an IPFS CID. ADDRESS may be a CID, ipfs://CID, or the URL of a
-gateway, and may go on with a path in a folder: CID/photos/cat.jpg. The store is in AGENTBUS_HOME; AGENTBUS_CONTENT
-names another folder.
+Content is identified by an address that is computed from its bytes (an IPFS CID). ADDRESS can be a CID, ipfs://CID or a
+gateway URL. It can end with a path inside a folder, as in CID/photos/cat.jpg.
+
+The store is located in AGENTBUS_HOME. Set AGENTBUS_CONTENT to use another folder.
 """
 
 from __future__ import annotations
@@ -20,18 +21,17 @@ PORT = 8080
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_acts(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
+    """Run the subcommand, and convert file errors to `ContentFailed`."""
     try:
         return ACTS[arguments.act].execute(arguments)
-    except (BrokenPipeError, AgentBusError):  # some of agentbus are an OSError, too
+    except (BrokenPipeError, AgentBusError):  # Some agentbus errors are also an OSError.
         raise
     except FileNotFoundError as error:
-        raise ContentFailed(f"there is no {error.filename!r}: name a file or folder that is there") from error
+        raise ContentFailed(f"there is no {error.filename!r}. Give the path of an existing file or folder") from error
     except OSError as error:
         what = f"use {error.filename!r}" if error.filename else "write to standard output"
         raise ContentFailed(f"can't {what}: {error.strerror}") from error
@@ -43,43 +43,57 @@ def _address(parser: ArgumentParser, what: str = "the address of a file or folde
 
 def _terms(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--public", action="store_true", help="for everybody: agentbus content serve gives it to any client of IPFS"
+        "--public",
+        action="store_true",
+        help="make the content public, so that agentbus content serve offers it to any IPFS client",
     )
     parser.add_argument(
         "--readers",
         action="append",
         default=[],
         metavar="NAME,role:ROLE",
-        help="the agents and roles that may get it; repeatable (default: all members of the realm)",
+        help="the agents and roles that may read the content; repeatable (default: all members of the realm)",
     )
     parser.add_argument(
-        "--replicas", type=count, default=1, metavar="N", help="stores that are to keep it, with this one (default: 1)"
+        "--replicas",
+        type=count,
+        default=1,
+        metavar="N",
+        help="the number of stores that should hold a copy, including this one (default: 1)",
     )
     parser.add_argument(
-        "--wait", type=seconds, metavar="TIME", help="wait up to so many seconds until --replicas stores have it"
+        "--wait",
+        type=seconds,
+        metavar="TIME",
+        help="wait up to this long until the copies requested by --replicas exist",
     )
     add_link(parser)
 
 
 def _add_words(parser: ArgumentParser) -> None:
-    parser.add_argument("paths", nargs="+", metavar="PATH", help="files and folders; - for standard input")
+    parser.add_argument("paths", nargs="+", metavar="PATH", help="the files and folders to add; - reads standard input")
     parser.add_argument("--hidden", action="store_true", help="also add entries whose names start with a dot")
     parser.add_argument(
         "--links",
         choices=("auto", "follow", "keep"),
         default="auto",
-        help="what to do with symbolic links that lead out of a folder: auto follows those of the Hugging Face cache"
-        " and leaves out the others, follow follows all, keep stores them as links (default: auto)",
+        help="how to treat symbolic links that point outside the folder: auto follows the links of the Hugging "
+        "Face cache and skips the others, follow follows all links, and keep stores them as links (default: "
+        "auto)",
     )
-    parser.add_argument("--only-hash", action="store_true", help="print the addresses, and add nothing")
-    parser.add_argument("--group", metavar="NAME", help="encrypt it for the present members of a group")
-    parser.add_argument("--keeper", metavar="KEY", help="with --group: the public key of the group's keeper, U...")
+    parser.add_argument("--only-hash", action="store_true", help="print the addresses without adding anything")
+    parser.add_argument("--group", metavar="NAME", help="encrypt the content for the current members of this group")
+    parser.add_argument(
+        "--keeper",
+        metavar="KEY",
+        help="with --group: the public key (U...) of the keeper, which manages the group's key",
+    )
     parser.add_argument(
         "--made-from",
         action="append",
         default=[],
         metavar="ADDRESS",
-        help="an input of what is added; repeatable. agentbus content why shows them",
+        help="record that the content was made from this address, for agentbus content why; repeatable",
     )
     _terms(parser)
 
@@ -90,18 +104,26 @@ def _get_words(parser: ArgumentParser) -> None:
         "-o",
         "--output",
         metavar="PATH",
-        help="the file or folder to write; PATH/ to write into a folder; - for standard output (default: write into the"
-        " working folder)",
+        help="the file or folder to write; end PATH with / to write into a folder, or give - for standard output "
+        "(default: write into the current folder)",
     )
     parser.add_argument(
-        "--replace", action="store_true", help="make the target of -o equal to the content, and delete all else in it"
+        "--replace",
+        action="store_true",
+        help="make the -o target an exact copy of the content, and delete everything else in it",
     )
     add_link(parser)
 
 
 def _ls_words(parser: ArgumentParser) -> None:
-    parser.add_argument("address", nargs="?", metavar="ADDRESS", help="a folder to list (default: all of the store)")
-    add_link(parser, realm=None, realm_help="show this realm's content only; where to ask for a folder")
+    parser.add_argument(
+        "address", nargs="?", metavar="ADDRESS", help="the address of a folder to list (default: list the whole store)"
+    )
+    add_link(
+        parser,
+        realm=None,
+        realm_help="list only the content of this realm; a missing folder is fetched from this realm",
+    )
 
 
 def _ls(arguments: Namespace) -> int:
@@ -111,7 +133,7 @@ def _ls(arguments: Namespace) -> int:
 
 def _pin_words(parser: ArgumentParser) -> None:
     _address(parser)
-    add_link(parser, realm=None, realm_help="the realm, if the content is in several")
+    add_link(parser, realm=None, realm_help="the realm to use if the content belongs to several realms")
 
 
 def _verify_words(parser: ArgumentParser) -> None:
@@ -120,7 +142,7 @@ def _verify_words(parser: ArgumentParser) -> None:
         action="store_true",
         help="fetch damaged blocks from other stores, and recover data that is missing from the index",
     )
-    add_link(parser, realm_help="the realm in which --repair asks for blocks")
+    add_link(parser, realm_help="the realm from which --repair fetches blocks")
 
 
 def _gc_words(parser: ArgumentParser) -> None:
@@ -129,31 +151,51 @@ def _gc_words(parser: ArgumentParser) -> None:
 
 def _why_words(parser: ArgumentParser) -> None:
     _address(parser)
-    parser.add_argument("--made-from", action="store_true", help="show what was made from it, instead of its sources")
-    parser.add_argument("--envelope", action="store_true", help="print its statements as DSSE envelopes, one per line")
-    parser.add_argument("--public-key", action="store_true", help="print the keys that signed them, in PEM format")
-    parser.add_argument("--limit", type=count, default=LIMIT, metavar="N", help=f"lines to show (default: {LIMIT})")
+    parser.add_argument(
+        "--made-from", action="store_true", help="show what was made from this content, instead of its sources"
+    )
+    parser.add_argument(
+        "--envelope", action="store_true", help="print the provenance statements as DSSE envelopes, one per line"
+    )
+    parser.add_argument(
+        "--public-key", action="store_true", help="print the public keys that signed the statements, in PEM format"
+    )
+    parser.add_argument(
+        "--limit",
+        type=count,
+        default=LIMIT,
+        metavar="N",
+        help=f"the maximum number of lines to show (default: {LIMIT})",
+    )
     add_link(parser)
 
 
 def _import_words(parser: ArgumentParser) -> None:
-    parser.add_argument("file", metavar="FILE", help="the CAR file; - for standard input")
+    parser.add_argument("file", metavar="FILE", help="the CAR file to import; - reads standard input")
     _terms(parser)
 
 
 def _export_words(parser: ArgumentParser) -> None:
     _address(parser)
     parser.add_argument(
-        "-o", "--output", default="", metavar="FILE", help="the new file; - for standard output (default: CID.car)"
+        "-o",
+        "--output",
+        default="",
+        metavar="FILE",
+        help="the CAR file to write; - writes to standard output (default: CID.car)",
     )
     add_link(parser)
 
 
 def _serve_words(parser: ArgumentParser) -> None:
     parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
-    parser.add_argument("--port", type=port, default=PORT, help=f"0 for any free one (default: {PORT})")
     parser.add_argument(
-        "--members", action="store_true", help="also give the members of the realm what they may read, over the broker"
+        "--port", type=port, default=PORT, help=f"the port to listen on; 0 picks a free port (default: {PORT})"
+    )
+    parser.add_argument(
+        "--members",
+        action="store_true",
+        help="also serve the realm's members through the broker, according to their read permissions",
     )
     add_link(parser)
 
@@ -166,19 +208,39 @@ def _run_gateway(arguments: Namespace) -> int:
 
 ACTS = {
     "add": Act(summary="add files and folders, and print their addresses", configure=_add_words, execute=_add.add_all),
-    "get": Act(summary="write a file or folder, fetched if it is not here", configure=_get_words, execute=_get.get),
-    "ls": Act(summary="show what the store has, or what is in a folder", configure=_ls_words, execute=_ls),
-    "pin": Act(summary="keep content, fetched if it is not here", configure=_pin_words, execute=_pins_and_gc.pin),
+    "get": Act(
+        summary="save a file or folder to disk, and download it first if necessary",
+        configure=_get_words,
+        execute=_get.get,
+    ),
+    "ls": Act(summary="list the content of the store, or the entries of a folder", configure=_ls_words, execute=_ls),
+    "pin": Act(
+        summary="protect content from garbage collection, and download it if necessary",
+        configure=_pin_words,
+        execute=_pins_and_gc.pin,
+    ),
     "unpin": Act(
-        summary="let content be removed when room is needed", configure=_pin_words, execute=_pins_and_gc.unpin
+        summary="allow content to be removed when the store needs space",
+        configure=_pin_words,
+        execute=_pins_and_gc.unpin,
     ),
     "rm": Act(
-        summary="remove content, and end all access to it on this store", configure=_address, execute=_pins_and_gc.rm
+        summary="remove content from this store, and stop serving it", configure=_address, execute=_pins_and_gc.rm
     ),
-    "verify": Act(summary="check all blocks of the store", configure=_verify_words, execute=_verify.verify),
-    "gc": Act(summary="remove all that is not pinned", configure=_gc_words, execute=_pins_and_gc.gc),
-    "why": Act(summary="show what content was made from", configure=_why_words, execute=_provenance.why),
-    "import": Act(summary="add the content of a CAR file", configure=_import_words, execute=_car_archives.read),
-    "export": Act(summary="write content as a CAR file", configure=_export_words, execute=_car_archives.write),
-    "serve": Act(summary="give public content to any client of IPFS", configure=_serve_words, execute=_run_gateway),
+    "verify": Act(summary="check every block of the store for damage", configure=_verify_words, execute=_verify.verify),
+    "gc": Act(summary="remove all content that is not pinned", configure=_gc_words, execute=_pins_and_gc.gc),
+    "why": Act(
+        summary="show the sources that content was made from (its provenance)",
+        configure=_why_words,
+        execute=_provenance.why,
+    ),
+    "import": Act(
+        summary="add the content of a CAR file (an IPFS archive)", configure=_import_words, execute=_car_archives.read
+    ),
+    "export": Act(
+        summary="write content to a CAR file (an IPFS archive)", configure=_export_words, execute=_car_archives.write
+    ),
+    "serve": Act(
+        summary="serve public content to IPFS clients over HTTP", configure=_serve_words, execute=_run_gateway
+    ),
 }

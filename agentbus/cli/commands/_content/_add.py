@@ -1,4 +1,4 @@
-"""``agentbus content add``: files and folders into the store, or their addresses alone."""
+"""``agentbus content add``: add files and folders to the store, or only compute their addresses."""
 
 from __future__ import annotations
 
@@ -33,18 +33,20 @@ from ._progress import Progress
 
 STDIN = "-"
 NODE = "shell"
-"""Who has added something, in a statement of its origin, if nobody in particular has."""
+"""The node name in a provenance statement if the command has no identity."""
 
 
 def add_all(arguments: Namespace) -> int:
-    """Adds each path, and prints its address once it is on the disk."""
+    """Add each path, and print its address once it is on disk."""
     sources = [sys.stdin.buffer if path == STDIN else Path(path) for path in arguments.paths]
     for source in sources:
         if isinstance(source, Path):
-            source.stat()  # before anything is added
+            source.stat()  # Fail before anything is added.
     if arguments.only_hash:
         if arguments.group:
-            raise UsageError("--only-hash can't tell the address of what --group encrypts: each addition has another")
+            raise UsageError(
+                "--only-hash cannot be combined with --group, because encrypted content gets a new address each time"
+            )
         for path, source in zip(arguments.paths, sources, strict=True):
             with _selection(arguments) as selection, Progress("reading") as progress:
                 cid = address(source, selection, progress)
@@ -65,14 +67,14 @@ def add_all(arguments: Namespace) -> int:
 
 
 def terms(arguments: Namespace, name: str) -> Tree:
-    """Who may have what is added, as the words say. Raises `UsageError`."""
+    """Build the access and replication settings from the options. Raises `UsageError`."""
     readers = check_readers(name for word in arguments.readers for name in word.split(",") if name)
     if readers and arguments.identity is None:
-        raise UsageError("--readers is for realms with identities, where names are proved: add --identity FILE")
+        raise UsageError("--readers needs a realm with identities, where names are verified. Add --identity FILE")
     if readers and arguments.public:
-        raise UsageError("--public gives it to everybody: leave --readers or --public out")
+        raise UsageError("--public lets everybody read the content. Leave out either --readers or --public")
     if arguments.wait and arguments.replicas < 2:
-        raise UsageError("--wait is for copies: say with --replicas how many there are to be")
+        raise UsageError("--wait waits for copies on other stores. Set their number with --replicas")
     return Tree(
         realm=arguments.realm,
         readers=readers,
@@ -85,7 +87,7 @@ def terms(arguments: Namespace, name: str) -> Tree:
 
 
 def look_after_copies(arguments: Namespace, cids: Sequence[str]) -> None:
-    """Waits for the copies of what was added, or tells who makes them."""
+    """Wait for the replicas of the added content, or explain how they will be made."""
     wanted = arguments.replicas
     if wanted < 2:
         return
@@ -102,7 +104,7 @@ def look_after_copies(arguments: Namespace, cids: Sequence[str]) -> None:
 
 
 def _member(arguments: Namespace) -> Hosted | None:
-    """Who encrypts for the group that was named: a member, which has got the group's key."""
+    """Return the group member that encrypts the content, once it has received the group's key."""
     if not (arguments.group or arguments.keeper):
         return None
     if arguments.identity is None or not (arguments.group and arguments.keeper):
@@ -121,7 +123,7 @@ def _member(arguments: Namespace) -> Hosted | None:
 
 
 def _input(store: BlockStore, address: str) -> Cid:
-    """The address of an input, which may be named by a path in a folder."""
+    """Resolve the address of an input, which may be a path inside a folder."""
     try:
         return resolved(store, address)
     except Missing:
@@ -162,14 +164,14 @@ def _add(
 
 
 def warn_of_wider_access(store: BlockStore, root: Cid, made: Tree) -> None:
-    """Warns if an earlier addition lets more readers get the content than this addition does."""
+    """Warn if an earlier addition gives more readers access to the content than this one."""
     if text := wider_access(store, root, made):
         warn(text)
 
 
 @contextmanager
 def _selection(arguments: Namespace) -> Generator[Selection]:
-    """Its warnings are printed after the block, so that they do not run into the progress line."""
+    """Yield the file selection. Print its warnings afterwards, so that they do not disturb the progress line."""
     warnings: list[str] = []
     yield Selection(hidden=arguments.hidden, links=arguments.links, warn=warnings.append, store=content_folder())
     for text in warnings:

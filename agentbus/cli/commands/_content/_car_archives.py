@@ -1,4 +1,4 @@
-"""``agentbus content import`` and ``export``: CAR files, by which programs of IPFS exchange content."""
+"""``agentbus content import`` and ``export``: read and write CAR files, the archive format of IPFS."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ STD = "-"
 
 
 def read(arguments: Namespace) -> int:
-    """Adds the content of a CAR file, and prints the address of each root."""
+    """Add the content of a CAR file, and print the address of each root."""
     named = arguments.file != STD
     name = name_of(Path(arguments.file)).removesuffix(".car") if named else ""
     made = terms(arguments, name)
@@ -45,8 +45,11 @@ def read(arguments: Namespace) -> int:
 
 
 def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
-    """Adds all blocks, and then each root, if the file has all blocks below it. Those of the store do not count: the
-    file's maker could learn from them, or publish them."""
+    """Add all blocks, and then each root whose blocks are all in the file.
+
+    Blocks that are already in the store do not count. Otherwise the file's author could probe for them, or publish
+    them.
+    """
     roots, found = read_car(file)
     if not roots:
         raise ContentInvalid("a CAR file that names no content: export it again, with the address of what is in it")
@@ -63,7 +66,7 @@ def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
 
 
 def write(arguments: Namespace) -> int:
-    """Writes content as a CAR file."""
+    """Write content to a CAR file."""
     if is_stdout(arguments.output) and sys.stdout.isatty():
         raise UsageError("a CAR file is not for a terminal: name a file with -o, or send the output elsewhere")
     with held(arguments) as (store, root):

@@ -1,4 +1,4 @@
-"""``agentbus content get``, and ``ls`` of a folder: content out of the store, or from other nodes."""
+"""``agentbus content get`` and ``ls ADDRESS``: read content from the store or from other nodes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from ._progress import sized
 
 
 def get(arguments: Namespace) -> int:
-    """Writes a file or folder."""
+    """Write a file or folder to disk or to standard output."""
     top, names = parse_path(arguments.address)
     output: str | None = arguments.output
     if output == "":
@@ -82,7 +82,7 @@ def _print(walk: FileWalk | SealedWalk, get: Get) -> None:
 
 
 def ls(arguments: Namespace) -> int:
-    """Shows what is in a folder."""
+    """List the entries of a folder."""
     with opened() as store:
         try:
             found = _entries(resolved(store, arguments.address), reader(store, Missing))

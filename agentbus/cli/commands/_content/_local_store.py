@@ -1,4 +1,4 @@
-"""This user's store, and what it lacks, from other nodes."""
+"""Open the user's content store, and fetch missing content through a temporary node."""
 
 from __future__ import annotations
 
@@ -29,24 +29,24 @@ from ..._output import note
 from ._progress import Progress
 
 AT_ONCE = 1024
-"""Blocks that are looked up together."""
+"""The number of blocks in one lookup."""
 Get = Callable[[Cid], bytes]
 """Returns a block."""
 T = TypeVar("T")
 
 
 class Missing(ContentNotFound):
-    """A block is not in the store: others may have it."""
+    """A block is not in the local store, but other nodes may have it."""
 
 
 def warn(text: str) -> None:
-    """Prints a warning to standard error."""
+    """Print a warning to standard error."""
     note(f"warning: {text}")
 
 
 @contextmanager
 def opened(*, quiet: bool = False) -> Generator[BlockStore]:
-    """The store, for a ``with`` block. Prints its warnings, unless `quiet` says that the command does so elsewhere."""
+    """Open the store for the duration of the block. Print its warnings unless `quiet` is set."""
     folder = content_folder()
     store = BlockStore(folder, limit=content_limit(folder))
     try:
@@ -58,7 +58,7 @@ def opened(*, quiet: bool = False) -> Generator[BlockStore]:
 
 
 def reader(store: BlockStore, missing: type[ContentNotFound] = ContentNotFound) -> Get:
-    """Reads blocks of the store. It raises `missing` for one that is not there."""
+    """Return a function that reads blocks from the store, and raises `missing` for an absent block."""
 
     def get(cid: Cid) -> bytes:
         block = store.get(cid)
@@ -73,11 +73,11 @@ def reader(store: BlockStore, missing: type[ContentNotFound] = ContentNotFound) 
 
 
 def resolved(store: BlockStore, address: str) -> Cid:
-    """What an address leads to, which may go on with names in folders.
+    """Resolve an address, which may end with a path inside a folder.
 
     Raises:
-        ContentInvalid: it is none.
-        Missing: a folder on the way is not in the store.
+        ContentInvalid: the address is malformed.
+        Missing: a folder on the path is not in the store.
         ContentNotFound: a folder has no such entry.
     """
     root, names = parse_path(address)
@@ -92,7 +92,7 @@ def resolved(store: BlockStore, address: str) -> Cid:
 
 
 def is_whole(store: BlockStore, root: Cid, realm: str | None) -> bool:
-    """Whether all blocks of some content are in the store: it was added or fetched, or is a part of what was."""
+    """Return whether the store has all blocks of the content, on its own or as part of other content."""
     trees = chain(store.trees(root=root), store.readable(root, realm or REALM))
     if not any(tree.complete for tree in trees):
         return False
@@ -107,8 +107,10 @@ def is_whole(store: BlockStore, root: Cid, realm: str | None) -> bool:
 
 
 def brought(arguments: Namespace) -> Cid:
-    """The content that ``arguments.address`` leads to, all of it in the store: fetched if it was not. Raises as
-    `resolved` and `Content.fetch`."""
+    """Resolve ``arguments.address``, and fetch the content unless the store has all of it.
+
+    Raises the errors of `resolved` and `Content.fetch`.
+    """
     with opened(quiet=True) as store, suppress(Missing):
         root = resolved(store, arguments.address)
         top, _ = parse_path(arguments.address)
@@ -124,8 +126,10 @@ def brought(arguments: Namespace) -> Cid:
 
 @contextmanager
 def held(arguments: Namespace) -> Generator[tuple[BlockStore, Cid]]:
-    """The store and the result of `brought`, which is protected from collection during the ``with`` block. The address
-    has the CID version in which the user or its folder wrote it."""
+    """Yield the store and the fetched content, which is protected from garbage collection during the block.
+
+    The address keeps the CID version that the user or the parent folder used.
+    """
     top, _ = parse_path(arguments.address)
     with opened() as store, store.reading(top):
         root = brought(arguments)
@@ -136,14 +140,16 @@ def held(arguments: Namespace) -> Generator[tuple[BlockStore, Cid]]:
 
 
 def is_stdout(output: str | None) -> bool:
-    """Whether ``-o`` names standard output, as ``-`` or by a path such as ``/dev/stdout``."""
+    """Return whether ``-o`` names standard output, as ``-`` or as a path such as ``/dev/stdout``."""
     return output in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
 
 
 @contextmanager
 def writing(path: Path) -> Generator[Callable[[int], None]]:
-    """Yields a function that counts written bytes, shows the progress, and raises an exception after SIGTERM. An error
-    names the path, and not the temporary file beside it."""
+    """Yield a function that counts written bytes, shows the progress, and raises an exception after SIGTERM.
+
+    Errors name the target path instead of the temporary file next to it.
+    """
     try:
         with stoppable(path, threading.Event()) as check, Progress(f"writing {path.name}") as progress:
 
@@ -152,7 +158,7 @@ def writing(path: Path) -> Generator[Callable[[int], None]]:
                 progress.more(size)
 
             yield written
-    except AgentBusError:  # some are an OSError, too
+    except AgentBusError:  # Some agentbus errors are also an OSError.
         raise
     except OSError as error:
         raise ContentFailed(f"can't write {path} ({error.strerror}): name another path with -o") from error
@@ -161,7 +167,7 @@ def writing(path: Path) -> Generator[Callable[[int], None]]:
 def with_node(
     arguments: Namespace, work: Callable[[Content], Coroutine[Any, Any, T]], agents: Mapping[str, Agent] | None = None
 ) -> T:
-    """Does something with the content of a node that runs meanwhile."""
+    """Start a temporary node, and run `work` with its content service."""
 
     async def run() -> T:
         link = {"realm": arguments.realm, "identity": arguments.identity}

@@ -1,4 +1,7 @@
-"""``agentbus content ls``, ``pin``, ``unpin``, ``rm`` and ``gc``: what the store keeps."""
+"""``agentbus content ls``, ``pin``, ``unpin``, ``rm`` and ``gc``: manage what the store keeps.
+
+Tables are plain text even on a terminal, because an address that wraps over several lines cannot be copied.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ COLUMNS = ("ADDRESS", "SIZE", "PINNED", "REALM", "READERS", "NAME")
 
 
 def ls(arguments: Namespace) -> int:
-    """Shows what the store has."""
+    """List the content of the store."""
     with opened() as store:
         trees = [tree for tree in store.trees(realm=arguments.realm) if tree.root is not None]
         damaged = {tree.id for tree in store.damaged()}
@@ -73,7 +76,7 @@ def _facts(tree: Tree) -> dict[str, object]:
 
 
 def pin(arguments: Namespace) -> int:
-    """Keeps content, which is fetched if it is not here."""
+    """Pin content, and fetch it first if necessary."""
     root = Cid.parse(arguments.address)
     with opened() as store, suppress(ContentNotFound):
         own = {realm for realm in _realms(store, root, arguments.realm) if not realm.endswith(COPIES)}
@@ -90,7 +93,7 @@ def pin(arguments: Namespace) -> int:
 
 
 def unpin(arguments: Namespace) -> int:
-    """Lets content be removed."""
+    """Allow content to be garbage-collected."""
     root = Cid.parse(arguments.address)
     with opened() as store:
         realms = _realms(store, root, arguments.realm)
@@ -104,7 +107,7 @@ def unpin(arguments: Namespace) -> int:
 
 
 def rm(arguments: Namespace) -> int:
-    """Removes content, and names the other content through which it can still be read."""
+    """Remove content, and name any other content through which it can still be read."""
     root = Cid.parse(arguments.address)
     with opened() as store:
         removal = store.remove(root)
@@ -117,12 +120,12 @@ def rm(arguments: Namespace) -> int:
 
 
 def _realms(store: BlockStore, root: Cid, realm: str | None) -> set[str]:
-    """Those for which the store has some content; of these the one that was named, if any."""
+    """Return the realms for which the store has the content, restricted to `realm` if it is given."""
     return {tree.realm for tree in store.trees(root=root, realm=realm) if tree.complete}
 
 
 def gc(arguments: Namespace) -> int:
-    """Removes what is not pinned, and says how much is free."""
+    """Remove all unpinned content, and report the free space."""
     with opened() as store:
         with Progress("removing", "blocks") as progress:
             freed = store.collect(progress=progress)

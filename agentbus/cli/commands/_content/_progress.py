@@ -1,4 +1,4 @@
-"""How far a long operation is: one line on standard error, if that is a terminal."""
+"""Show the progress of a long operation on standard error, if that is a terminal."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from typing import Self
 from ..._error_output import printable
 
 EACH_S = 0.1
-"""Seconds between two looks."""
+"""Seconds between two updates."""
 UNITS = ("bytes", "KiB", "MiB", "GiB", "TiB")
 
 
 def sized(size: int) -> str:
-    """A number of bytes for people: ``1.5 GiB``."""
+    """Format a number of bytes, such as ``1.5 GiB``."""
     value, unit = float(size), 0
     while value >= 1024 and unit < len(UNITS) - 1:
         value, unit = value / 1024, unit + 1
@@ -23,11 +23,13 @@ def sized(size: int) -> str:
 
 
 class Progress:
-    """Call it with what is done and with all; 0 if that is unknown. The line is gone at the end of the ``with`` block.
+    """A progress line that is erased at the end of the ``with`` block.
+
+    Call it with the completed amount and the total, which is 0 if it is unknown.
 
     Args:
-        what: is going on, such as ``adding photos``.
-        unit: of what is counted; bytes by default.
+        what: the name of the operation, such as ``adding photos``.
+        unit: the unit of the amounts. The default is bytes.
     """
 
     def __init__(self, what: str, unit: str = "") -> None:
@@ -45,12 +47,12 @@ class Progress:
         self._write("")
 
     def more(self, size: int) -> None:
-        """So much more is done, of an unknown whole."""
+        """Add to the completed amount when the total is unknown."""
         self(self._done + size)
 
     def __call__(self, done: int, total: int = 0) -> None:
         if not self._done:
-            self._first = done  # what an earlier download has left
+            self._first = done  # An earlier download already completed this much.
         self._done = done
         now_s = time.monotonic()
         if not self._shown or now_s < self._next_s:
@@ -66,7 +68,7 @@ class Progress:
         return f"{self._what}: {sized(done)}{share}{rate}"
 
     def _write(self, text: str) -> None:
-        """Replaces the line. Spaces clear it on any terminal."""
+        """Overwrite the line. Padding with spaces works on any terminal."""
         if self._width or text:
             text = text[: shutil.get_terminal_size().columns - 1]
             print(f"\r{text:<{self._width}}", end="" if text else "\r", file=sys.stderr, flush=True)

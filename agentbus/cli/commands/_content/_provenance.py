@@ -1,4 +1,4 @@
-"""``agentbus content why``: what an artifact was made from, or what was made from it."""
+"""``agentbus content why``: show the provenance of an artifact, or what was made from it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ED25519_PREFIX = bytes.fromhex("302a300506032b6570032100")
 
 
 def why(arguments: Namespace) -> int:
-    """Shows the tree of sources or of results, or prints the statements themselves."""
+    """Show the tree of sources or results, or print the provenance statements."""
     wants_statements = arguments.envelope or arguments.public_key
     if wants_statements and arguments.made_from:
         raise UsageError("--envelope and --public-key print the statements of one address. Leave --made-from out")
@@ -88,7 +88,7 @@ def _print_statements(arguments: Namespace, root: Cid, envelopes: list[bytes]) -
 
 
 def _keys(envelope: bytes) -> Iterator[bytes]:
-    """The keys that an envelope names, as far as their signatures are valid."""
+    """Yield the keys of the envelope's valid signatures."""
     payload, signatures = decode_envelope(envelope)
     for signature in signatures:
         from agentbus.security._keys import key_of, verified  # an extra, which unsigned statements do not need
@@ -103,7 +103,7 @@ def _claims(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> lis
 
 
 def _read(statements: Iterable[tuple[Cid, bytes]], check: Check | None) -> Iterator[tuple[bytes, OriginClaim]]:
-    """Each envelope once, with its claim. A false one is reported and left out."""
+    """Yield each envelope once, with its claim. Report and skip invalid envelopes."""
     for root, envelope in dict.fromkeys(statements):
         try:
             yield envelope, read_claim(envelope, root, check)

@@ -1,4 +1,4 @@
-"""``agentbus content serve``: public content for every client of IPFS, and the rest for the members of a realm."""
+"""``agentbus content serve``: serve public content to IPFS clients, and other content to the realm's members."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ._local_store import opened
 
 
 def run(arguments: Namespace) -> int:
-    """Serves until SIGTERM or Ctrl-C."""
+    """Serve until SIGTERM or Ctrl-C."""
     logs.configure("warning")
     with opened() as store:
         asyncio.run(_run(arguments, store))
@@ -40,5 +40,5 @@ async def _serve(arguments: Namespace, store: BlockStore) -> None:
     async with AsyncExitStack() as stack:
         if arguments.members:
             node = await stack.enter_async_context(Node(arguments.url, realm=realm, identity=arguments.identity))
-            node.content_door.station()  # before anybody asks: it also keeps copies of what others have
+            node.content_door.station()  # Start the backend now, because it also stores replicas for other nodes.
         await serve(store, realm=realm, host=arguments.host, port=arguments.port, started=started)

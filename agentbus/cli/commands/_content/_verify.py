@@ -1,4 +1,4 @@
-"""``agentbus content verify``: checks every block of the store, and repairs what it can."""
+"""``agentbus content verify``: check every block of the store, and repair what can be repaired."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ._progress import Progress, sized
 
 
 def verify(arguments: Namespace) -> int:
-    """Returns 1 if content is still damaged, or if the index still lacks data."""
+    """Verify the store. Return 1 if content is still damaged, or if the index still lacks data."""
     if not (folder := content_folder()).exists():
         warn(f"there was no content store at {folder}, so an empty one is checked. Check AGENTBUS_CONTENT")
     with opened(quiet=True) as store:

@@ -1,8 +1,13 @@
-"""Test how much agents can take: sends them messages by a schedule, and measures.
+"""Run a load test: send messages to agents at a set rate, and measure latency and errors.
 
-AGENT, TYPE and JSON are those of `agentbus call`. In the JSON, {{number}} is the message's number, {{number%100}} its
-remainder. An agent that hears the type without an answer gets events. One request goes first, and is not counted. Test
-systems of your own: it sends as much as you say. Needs pip install 'agentbus-network[load]'.
+AGENT, TYPE and JSON have the same meaning as in `agentbus call`. In the JSON, {{number}} is replaced by the number of
+the message, and {{number%100}} by that number modulo 100.
+
+If the agent subscribes to the type instead of replying to it, the test sends events. A test of requests starts with one
+trial request, which is not counted.
+
+Test only your own systems, because the command sends as much load as you ask for. It needs an extra: pip install
+'agentbus-network[load]'.
 """
 
 from __future__ import annotations
@@ -24,65 +29,74 @@ PATTERNS = ("request", "parts", "event", "durable")
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     parser.usage = "agentbus load [OPTIONS] AGENT TYPE [JSON]\n       agentbus load [OPTIONS] --any TYPE [JSON]"
-    parser.add_argument("words", nargs="+", metavar="AGENT TYPE [JSON]", help="who gets what")
-    parser.add_argument("--any", action="store_true", help="any agent that answers or hears the type")
+    parser.add_argument(
+        "words", nargs="+", metavar="AGENT TYPE [JSON]", help="the agent's name, the message type, and the message"
+    )
+    parser.add_argument("--any", action="store_true", help="send to any agent that handles the type")
     parser.add_argument(
         "--data",
         metavar="FILE",
-        help="messages to send in turn: a JSON object a line, or one array, 256 MiB at most; - for standard input",
+        help="send the messages in this file in rotation; it holds one JSON object per line or one JSON array, "
+        "up to 256 MiB; - reads standard input",
     )
     parser.add_argument(
         "--rate",
         metavar="R",
-        help=f"messages a second: 500, a ramp as 100..5000, or max for as many as will go (default: {RATE}; max with "
-        "--in-flight)",
+        help="messages per second: a number such as 500, a ramp such as 100..5000, or max to send as fast as "
+        f"possible (default: {RATE}, or max with --in-flight)",
     )
     parser.add_argument(
         "--duration",
         type=seconds,
         metavar="TIME",
-        help=f"seconds of sending; with --find, of each test at least (default: {DURATION_S:g}; {STEP_S:g} with "
-        "--find)",
+        help=f"how long to send; with --find, the minimum length of each test (default: {DURATION_S:g} s, or "
+        f"{STEP_S:g} s with --find)",
     )
     parser.add_argument(
         "--in-flight",
         type=count,
         metavar="N",
-        help=f"messages without an answer at most (default: {MOST}; {WIDTH} without a rate)",
+        help=f"the maximum number of messages that wait for a reply (default: {MOST}, or {WIDTH} with --rate max)",
     )
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help="seconds to wait for an answer, for each part of one, for the stream to store an event, and for agents "
-        f"to handle the next event (default: {TIMEOUT_S:g})",
+        help="how long to wait for a reply, for each chunk of a streaming reply, for an event to be stored, or "
+        f"for the agents to handle the next event (default: {TIMEOUT_S:g} s)",
     )
     parser.add_argument(
         "--find",
         metavar="LIMIT",
-        help="find the highest rate at which a latency holds, as p99=50ms; --rate begins there",
+        help="find the highest rate that meets a latency limit such as p99=50ms; --rate sets the starting rate",
     )
     parser.add_argument(
         "--fail-if",
         action="append",
         default=[],
         metavar="CONDITION",
-        help="exit status 1 if it is true: 'p99>50ms', 'max>1s', 'errors>1%%' or 'rate<480'; repeatable",
+        help="exit with status 1 if this condition is true, for example 'p99>50ms', 'max>1s', 'errors>1%%' or "
+        "'rate<480'; repeatable",
     )
-    parser.add_argument("--plot", metavar="FILE", help="write a page of HTML with charts")
+    parser.add_argument("--plot", metavar="FILE", help="write an HTML report with charts to this file")
     parser.add_argument(
-        "--pattern", choices=PATTERNS, help="how to send; by default as the agent takes the type, whole answers first"
+        "--pattern",
+        choices=PATTERNS,
+        help="how to send the messages; parts means requests with streaming replies (default: the pattern that "
+        "the agent handles, preferring request)",
     )
-    parser.add_argument("--topic", metavar="TOPIC", help="of events; by default live ones go to the agent by its name")
+    parser.add_argument(
+        "--topic",
+        metavar="TOPIC",
+        help="the topic to publish events to (default: live events are sent to the agent by name)",
+    )
     add_link(parser)
     add_types(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Sends, and tells what came of it."""
 
     from ._runner import Command
 
@@ -94,7 +108,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _settle(arguments: Namespace) -> None:
-    """What holds where nothing was given."""
+    """Fill in the defaults that depend on other options."""
     search, width = arguments.find is not None, arguments.in_flight
     arguments.begin = arguments.rate if search else None
     arguments.rate = arguments.rate or ("max" if width and not search else str(RATE))

@@ -1,4 +1,4 @@
-"""The messages of a load test: from the command's words, or from a file as people save it."""
+"""Build the messages of a load test from the command line or from a data file."""
 
 from __future__ import annotations
 
@@ -13,31 +13,31 @@ from ..._input import STANDARD_INPUT, read_input
 M = TypeVar("M")
 _NUMBER = re.compile(r"\{\{\s*number\s*(?:%\s*(0*[1-9]\d*)\s*)?\}\}")
 _MEANT = re.compile(r"\{\{\s*number\s*(?:[^\w\s{}][^{}]*)?\}\}", re.IGNORECASE)
-"""What was to be a number: `{{number+1}}`, `{{Number}}`. Other text between braces is text."""
+"""Matches a mistyped placeholder, such as `{{number+1}}` or `{{Number}}`. Other text in braces is sent as it is."""
 _BRACES = re.compile(r"\{\{[^{}]*\}\}")
 _ENTRY = re.compile(r"[^\s,]")
-"""The begin of an array's next entry, or the array's end."""
+"""Matches the start of an array's next entry, or the end of the array."""
 _LINES = "write one JSON object a line, or one array of them"
 
 
 class Text(NamedTuple):
-    """A message in JSON, and where it stands; empty for the command's words."""
+    """The JSON text of a message and its place in the input file. `where` is empty for the command line."""
 
     text: str
     where: str = ""
 
     @property
     def numbered(self) -> bool:
-        """Whether each message of it is another."""
+        """Whether the text contains a ``{{number}}`` placeholder."""
         return "{{" in self.text and _NUMBER.search(self.text) is not None
 
     def of(self, number: int) -> str:
-        """The text of the message of that number."""
+        """Return the text with the message number filled in."""
         return _NUMBER.sub(lambda found: str(number % int(found[1]) if found[1] else number), self.text)
 
 
 def read_texts(text: str | None, file: str | None) -> list[Text]:
-    """What is to be sent in turn. Raises `UsageError`."""
+    """Return the texts to send in rotation. Raises `UsageError`."""
     if text is not None and file is not None:
         raise UsageError("the messages are in --data: leave the JSON out")
     if file is None and text != "-":
@@ -46,8 +46,7 @@ def read_texts(text: str | None, file: str | None) -> list[Text]:
 
 
 def told_as_text(texts: Sequence[Text]) -> str:
-    """A line about what stands between braces and is no number, `{{nummer}}` say: it may be misspelt. Empty for
-    nothing."""
+    """Return a warning about text in braces that may be a misspelt placeholder, or an empty string."""
     braces = (_BRACES.findall(_NUMBER.sub("", text.text)) for text in texts if "{{" in text.text)
     first, *more = dict.fromkeys(each for found in braces for each in found) or ("",)
     if not first:
@@ -57,13 +56,14 @@ def told_as_text(texts: Sequence[Text]) -> str:
 
 
 def _in(text: str, name: str) -> list[Text]:
-    """The messages in the text of a file."""
+    """Split the text of a file into messages."""
     try:
         whole: Any = json.loads(text)
     except (ValueError, RecursionError):
         found = _with_numbers(text, name)
         if found is None:
-            lines = enumerate(text.split("\n"), 1)  # not by `splitlines`: a text in JSON may hold other ends of lines
+            # `splitlines` would also split at other line separators, which a JSON string may contain.
+            lines = enumerate(text.split("\n"), 1)
             found = [Text(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()]
     else:
         entries = cast("list[Any]", whole) if isinstance(whole, list) else [whole]
@@ -75,9 +75,11 @@ def _in(text: str, name: str) -> list[Text]:
 
 
 def _with_numbers(text: str, name: str) -> list[Text] | None:
-    """The messages of an array, or the one object, that is JSON but for `{{number}}` in place of numbers. None if the
-    text is to be read line by line. Raises `UsageError` for an array with a mistake."""
-    masked = _NUMBER.sub(lambda found: "1" * len(found[0]), text)  # so each character keeps its place
+    """Split an array or a single object that is valid JSON except for ``{{number}}`` placeholders.
+
+    Returns None if the text must be read line by line. Raises `UsageError` for an invalid array.
+    """
+    masked = _NUMBER.sub(lambda found: "1" * len(found[0]), text)  # The mask preserves every position.
     is_array, decoder = masked.lstrip().startswith("["), json.JSONDecoder()
     try:
         decoder.decode(masked)
@@ -98,19 +100,19 @@ def _with_numbers(text: str, name: str) -> list[Text] | None:
 
 
 def _unquoted(line: str) -> str:
-    """The JSON in a cell of a spreadsheet, which is saved between quotes and with each of its own doubled."""
+    """Undo the quoting of a spreadsheet cell, which is enclosed in quotes and has its own quotes doubled."""
     return line[1:-1].replace('""', '"') if line.startswith('"{""') and line.endswith('}"') else line
 
 
 class Numbered(Generic[M]):
-    """The message of each number. Those without a number in them are made once.
+    """Builds the message for each message number. A message without a placeholder is built only once.
 
     Args:
-        texts: what is sent in turn.
-        make: makes a message of a JSON text. It may raise `UsageError`.
+        texts: the texts to send in rotation.
+        make: builds a message from JSON text. It may raise `UsageError`.
 
     Raises:
-        UsageError: a text is no such message; it names the line.
+        UsageError: a text is not a valid message. The error names the line.
     """
 
     def __init__(self, texts: Sequence[Text], make: Callable[[str], M]) -> None:

@@ -1,4 +1,4 @@
-"""``agentbus load``: from the command's words to the results."""
+"""Run a load test from the parsed arguments, and report its progress and results."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _read(read: Callable[[str], T], text: str) -> T:
 
 
 def _check_page(file: Path) -> None:
-    """Raises `UsageError` if the page can't be written: known before the test, not after it."""
+    """Raise `UsageError` if the report cannot be written, so that the user finds out before the test."""
     if not file.parent.is_dir():
         raise UsageError(f"--plot {str(file)!r}: there is no such folder")
     if file.is_dir():
@@ -55,24 +55,24 @@ def _check_page(file: Path) -> None:
 
 
 class Command:
-    """One run of the command.
+    """One run of ``agentbus load``.
 
     Args:
-        arguments: of the command.
-        agent, kind, text: who gets what; an empty name for any, no text for that of ``--data``.
+        arguments: the command's parsed arguments.
+        agent, kind, text: the recipient (empty for any agent), the message type, and the JSON (None with ``--data``).
 
     Attributes:
-        status: the exit status, when it has run.
+        status: the exit status, which `run` sets.
 
     Raises:
-        UsageError: the words can't work.
+        UsageError: the arguments are invalid.
     """
 
     def __init__(self, arguments: Namespace, agent: str, kind: str, text: str | None) -> None:
         if (arguments.url or os.environ.get("AGENTBUS_URL", "")).startswith("memory:"):
             raise UsageError(
-                "memory:// is within one program, and no agent runs in this one: start the agents at a broker, "
-                "embedded:// or nats://..., and name the same here"
+                "memory:// works only within one process, and this process hosts no agents. Start the "
+                "agents with a broker such as embedded:// or nats://..., and use the same URL here"
             )
         if arguments.plot:
             _check_page(Path(arguments.plot))
@@ -100,7 +100,7 @@ class Command:
         )
 
     async def run(self) -> None:
-        """Sends, and tells what came of it. Raises what keeps the test from its begin."""
+        """Run the test and report the results. Raises any error that prevents the test from starting."""
         arguments = self._arguments
         known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
         async with asker(arguments, NAME) as node:
@@ -116,7 +116,7 @@ class Command:
                 else:
                     finding = await self._search(make, names, self._limit)
                     found = finding.held or finding.broke or finding.guess
-                names.update(await finder.names())  # of nodes that have come meanwhile
+                names.update(await finder.names())  # Nodes may have joined during the test.
             finally:
                 hear_no_more()
         self._tell(found, finding)
@@ -126,10 +126,10 @@ class Command:
         search = Search(make, limit, self._plan, names, self._stop, self._begin, self._progress, self._step)
         return await search.find((rate.first or rate.last) if rate and self._arguments.begin else None)
 
-    # -- meanwhile -------------------------------------------------------------------------------------------------
+    # -- progress --------------------------------------------------------------------------------------------------
 
     def _progress(self, generator: Generator, since_begin_s: float) -> None:
-        """A line each second, about that second."""
+        """Print the figures of the last second."""
         counts = generator.sent, generator.answered, generator.failures.total()
         before = self._last if counts >= self._last and since_begin_s > 1.5 else (0, 0, 0)
         sent, good, failed = (now - was for now, was in zip(counts, before, strict=True))
@@ -150,13 +150,13 @@ class Command:
         came = "holds" if held else "is broken" + (", but the generator was held up" if found.spoiled else "")
         output.note(f"{found.asked}: {report.measured(self._limit, found)}: {self._limit.text} {came}")
 
-    # -- afterwards ------------------------------------------------------------------------------------------------
+    # -- results ---------------------------------------------------------------------------------------------------
 
     def _tell(self, found: Found | None, finding: Finding | None) -> None:
         lines = report.told(finding) if finding is not None else []
         true = [each for each in self._fail_if if found is not None and each.holds(found)]
         late = next((each for each in true if each.percentile), None)
-        if found is not None and finding is None and late is not None:  # then that is what somebody was the limit of
+        if found is not None and finding is None and late is not None:  # Judge the bottleneck by this condition.
             found = replace(found, judged=(late.percentile, late.value))
         lines += [f"failed: {each.text}: {each.told(found)}" for each in true if found is not None]
         try:
@@ -164,7 +164,7 @@ class Command:
                 output.record(self._document(found, finding, true))
             else:
                 self._show(found, lines, judged=finding is None)
-        finally:  # also if nobody reads the results
+        finally:  # Write the report even if standard output is closed.
             if self._arguments.plot and found is not None:
                 self._write(report.page(found, lines if finding is not None else [found.limit.text, *lines]))
         unfinished = finding is not None and (finding.held is None or bool(finding.obstacle))
@@ -174,7 +174,7 @@ class Command:
     def _show(self, found: Found | None, lines: list[str], *, judged: bool) -> None:
 
         console = Console(width=None if sys.stdout.isatty() else 160)
-        with console.capture() as shown:  # the console itself would end the program with 1 if the reader has gone
+        with console.capture() as shown:  # On a broken pipe, rich itself would exit with status 1.
             if found is not None:
                 report.show(console, found, judged=judged)
             for line in lines:

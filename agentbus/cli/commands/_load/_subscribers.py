@@ -1,4 +1,4 @@
-"""The behaviors that hear events: found in what agents tell of themselves."""
+"""Find the behaviors that subscribe to events, and read their statistics from discovery replies."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ _HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, d
 
 
 class Ear(NamedTuple):
-    """An agent's behavior that hears events.
+    """A behavior of an agent that subscribes to events.
 
     Attributes:
-        node: one that hosts the agent.
-        topic: the pattern of its topics; None: any.
-        pool: the name of its consumer or its queue group, whose members share the events; else empty.
+        node: one of the nodes that host the agent.
+        topic: the topic pattern, or None for any topic.
+        pool: the name of the consumer or queue group whose members share the events, or an empty string.
     """
 
     agent: str
@@ -35,18 +35,18 @@ class Ear(NamedTuple):
     durable: bool
 
     def topic_on(self, node: str) -> str:
-        """The pattern of its topics on that node; empty for any, or none."""
+        """Return the topic pattern on that node. It is empty for any topic and for no topic."""
         return placed(self.topic or "", node=node, agent=self.agent)
 
     def hears(self, topic: str, node: str) -> bool:
-        """Whether it hears that topic on that node."""
+        """Return whether the behavior receives that topic on that node."""
         if self.topic and topic:
             return matches(self.topic_on(node), topic)
         return self.topic in (None, topic)
 
 
 def read_ears(services: Iterable[Service]) -> list[Ear]:
-    """Those of the services."""
+    """Return the event subscriptions of the services."""
     ears: list[Ear] = []
     for service in services:
         for name, told in service.behaviors.items():
@@ -59,7 +59,7 @@ def read_ears(services: Iterable[Service]) -> list[Ear]:
 
 
 def heard_types(ears: Sequence[Ear], kind: str) -> str:
-    """Which events are heard, and what `kind` may be a misspelling of."""
+    """Describe the event types that have subscribers, and suggest a correction for `kind`."""
     if not ears:
         return "No events are heard there"
     types = sorted({f"{ear.type}{' (durable)' if ear.durable else ''}" for ear in ears})
@@ -68,16 +68,16 @@ def heard_types(ears: Sequence[Ear], kind: str) -> str:
 
 
 class Statistics(Census):
-    """The answers to one question for the statistics of some behaviors.
+    """Collects the replies to one request for the statistics of subscribers.
 
     Args:
-        ears: the behaviors.
-        realm: theirs.
-        topic: of the events; None: they are sent to the agent by its name.
-        awaited: the question is not complete without the answers of these, by `Heard.node`.
+        ears: the subscribing behaviors.
+        realm: the realm of their agents.
+        topic: the topic of the events, or None if they are sent to the agent by name.
+        awaited: the subscribers that must reply before the census is complete, by `SubscriberCounts.node`.
 
     Attributes:
-        heard: what the behaviors that get the events have done.
+        heard: the counts of the behaviors that receive the events.
     """
 
     def __init__(self, ears: Sequence[Ear], realm: str, topic: str | None, awaited: Collection[str]) -> None:
@@ -94,7 +94,7 @@ class Statistics(Census):
 
     def add(self, body: bytes) -> None:
         super().add(body)
-        with suppress(ValueError, KeyError, TypeError, AttributeError):  # another framework's, or another release's
+        with suppress(ValueError, KeyError, TypeError, AttributeError):  # Ignore other frameworks and releases.
             told: Any = json.loads(body)
             node = told["metadata"]["node"]
             behaviors: dict[str, Any] = told["data"]["behaviors"] if told["metadata"]["realm"] == self._realm else {}

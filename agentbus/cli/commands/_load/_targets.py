@@ -1,4 +1,4 @@
-"""What a load test sends to whom: requests to an agent that answers the type, events to one that hears it."""
+"""Choose the target of a load test: requests if the agent replies to the type, and events if it subscribes to it."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ Make = Callable[[], Target[Any]]
 
 
 class Finder:
-    """Finds out how to send a type to an agent.
+    """Uses discovery to find out how to send a message type to an agent.
 
     Args:
-        node: asks.
-        arguments: of the command.
-        known: the types that are known; those of the agent are added.
-        agent, kind: who gets what; an empty name for any.
+        node: the node that sends the messages.
+        arguments: the command's parsed arguments.
+        known: the known types. The agent's types are added to them.
+        agent, kind: the recipient (empty for any agent) and the message type.
         texts: the messages.
     """
 
@@ -63,7 +63,7 @@ class Finder:
         self._link = link_of(node, arguments)
 
     async def find(self) -> Make:
-        """Makes the target of each test. Raises what keeps the agent from being asked."""
+        """Return a factory that creates the target of each test. Raises if the agent cannot be reached."""
         pattern = self._arguments.pattern
         if pattern in ("event", "durable") or (pattern is None and self._arguments.topic is not None):
             ears = await self._ears()
@@ -82,7 +82,7 @@ class Finder:
             raise AgentNotFound(f"{text}{'' if text.endswith('?') else '.'} {heard_types(ears, self._kind)}") from None
 
     async def names(self) -> dict[int, str]:
-        """The nodes that are there, by their epoch: the last word of an agent's id. None if the broker is away."""
+        """Return the node names by epoch, which is the last part of an agent's ID. It is empty without a broker."""
         found: dict[int, str] = {}
         with suppress(AgentBusError):
             for service in await self._services():
@@ -92,7 +92,7 @@ class Finder:
 
     async def _services(self) -> list[Service]:
         answers: list[bytes] = []
-        with suppress(Unauthorized):  # who may not ask may still send
+        with suppress(Unauthorized):  # An identity that may not use discovery may still send.
             answers = await self._link.collect(self._subject("INFO"), timeout_s=DISCOVERY_S)
         return [service for service in read_services(answers, ()) if service.realm in ("", self._arguments.realm)]
 
@@ -123,7 +123,7 @@ class Finder:
                 return parts
             if agent:
                 raise UsageError(f"agent {agent!r} answers {self._kind!r} in parts: write --pattern parts") from None
-            return whole  # another agent may answer so
+            return whole  # Another agent may give a plain reply.
         except Unauthorized as error:
             if WITHOUT_FRAMES not in str(error):
                 raise
@@ -139,11 +139,10 @@ class Finder:
     # -- events ----------------------------------------------------------------------------------------------------
 
     async def _ears(self) -> list[Ear]:
-        """The behaviors that hear events."""
         return read_ears(await self._services())
 
     def _wanted(self, ears: Sequence[Ear]) -> list[Ear]:
-        """Those that hear the type, by the pattern."""
+        """Return the subscribers that match the type and ``--pattern``."""
         full_name = only(self._kind, {ear.type for ear in ears})
         wanted = {"event": False, "durable": True}.get(self._arguments.pattern or "")
         return [
@@ -165,12 +164,12 @@ class Finder:
         if self._known.get(ear.type) is None:
             await self._learn(ear)
         if self._known.get(ear.type) is None:
-            raise AgentNotFound(f"type {ear.type} is not known here: say --import, --descriptors or --proto")
+            raise AgentNotFound(f"type {ear.type} is not known here. Give --import, --descriptors or --proto")
         messages = self._messages(ear.type)
         by_name = topic is None and not ear.durable and bool(self._agent)
         if topic is None:
             if not by_name and {"*", ">"} & set((ear.topic or "").split(".")):
-                raise UsageError(f"{ear.agent!r} hears topics {ear.topic}: say which by --topic")
+                raise UsageError(f"{ear.agent!r} subscribes to the topics {ear.topic}. Choose one with --topic")
             topic = ear.topic_on(ear.node)
         look = self._look([each for each in ears if each.durable == ear.durable], None if by_name else topic)
         given = (self._node, messages, topic, look, self._arguments.timeout)
@@ -186,7 +185,7 @@ class Finder:
         self._known.add_set(files.SerializeToString(), f"what agent {ear.agent!r} describes")
 
     def _look(self, ears: Sequence[Ear], topic: str | None) -> Look:
-        """Asks what those behaviors have done so far. Nobody tells if the broker is away."""
+        """Return a poller for the statistics of these behaviors. It returns nothing while the broker is down."""
 
         async def ask(awaited: Collection[str]) -> list[Heard]:
             statistics = Statistics(ears, self._arguments.realm, topic, awaited)
@@ -199,12 +198,12 @@ class Finder:
 
 
 async def _tried(make: Make) -> Make:
-    """The same, once a first request has shown that it can be answered. Raises what keeps it from that."""
+    """Send one trial request, and return `make`. Raises if the request cannot be answered."""
     now = time.monotonic()
     try:
         await make().act(Sending(0, now, now))
     except (DeadlineExceeded, NoResponders, NotConnected, SchemaMismatch, Unauthorized):
         raise
     except AgentBusError:
-        pass  # the agent answers, if with an error: the test counts such answers
+        pass  # An error reply is still a reply, and the test counts it.
     return make

@@ -1,9 +1,10 @@
-"""Compile .proto files to Python, or write those of declared messages and of running agents.
+"""Compile .proto files to Python, or export message types as .proto files.
 
-With a folder, it compiles the .proto files there to Python and type stubs. Folders of packages get an __init__.py where
-they have none. Nothing is written unless all of it compiles and can run on the protobuf that is installed. This wants a
-protoc: pip install 'agentbus-network[proto]' brings one. With --export or --from, it writes .proto files, which clients
-in other languages need.
+With DIR, the command compiles the .proto files in that folder to Python modules and type stubs. It adds an __init__.py
+to package folders that lack one. Nothing is written unless every file compiles and works with the installed protobuf
+version. Compiling needs protoc, which comes with pip install 'agentbus-network[proto]'.
+
+With --export or --from, the command writes .proto files for clients in other languages.
 """
 
 from __future__ import annotations
@@ -23,24 +24,24 @@ from ._export import exported, write_protos
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     parser.usage = (
         "agentbus proto [OPTIONS] DIR\n       agentbus proto [OPTIONS] --export MODULE\n"
         "       agentbus proto [OPTIONS] --from AGENT"
     )
-    parser.add_argument("folder", metavar="DIR", nargs="?", type=Path, help="where your .proto packages begin")
-    parser.add_argument("--export", metavar="MODULE", help="write the messages that a Python module declares")
-    parser.add_argument("--from", metavar="AGENT", dest="agent", help="write the messages of a running agent")
-    parser.add_argument("--out", metavar="DIR", type=Path, default=Path(), help="where to write (default: here)")
+    parser.add_argument("folder", metavar="DIR", nargs="?", type=Path, help="the root folder of your .proto packages")
+    parser.add_argument("--export", metavar="MODULE", help="export the message types that this Python module declares")
+    parser.add_argument("--from", metavar="AGENT", dest="agent", help="export the message types of this running agent")
+    parser.add_argument(
+        "--out", metavar="DIR", type=Path, default=Path(), help="the folder to write to (default: the current folder)"
+    )
     add_link(parser)
 
 
 def execute(arguments: Namespace) -> int:
-    """Compiles or writes; lists the files written."""
 
     wanted = [one for one in (arguments.folder, arguments.export, arguments.agent) if one is not None]
     if len(wanted) != 1:
-        raise UsageError("say one of DIR, --export MODULE and --from AGENT")
+        raise UsageError("give exactly one of DIR, --export MODULE and --from AGENT")
     if arguments.folder is not None:
         written = [str(arguments.out / path) for path in compile_python(arguments.folder, arguments.out)]
     else:

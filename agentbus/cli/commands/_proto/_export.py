@@ -1,4 +1,4 @@
-"""Writing .proto files of types that a program declares, or that an agent describes."""
+"""Write .proto files for the types that a program declares or that an agent describes."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ _MADE = "// Written by agentbus proto. Change the messages where they are declar
 
 
 def exported(module: str) -> tuple[list[FileDescriptorProto], Mapping[str, str]]:
-    """The files of the messages that a module declares or imports, and the messages' docstrings by full name.
+    """Return the files of the messages that a module declares or imports, and their docstrings by full name.
 
     Raises:
-        AgentNotFound: there is no such module, or it has no declared message.
+        AgentNotFound: the module does not exist, or declares no message.
     """
     there = vars(import_here(module)).values()
     kinds = {name: made for name, made in declared().items() if made in there or made.__module__ == module}
@@ -37,12 +37,12 @@ def exported(module: str) -> tuple[list[FileDescriptorProto], Mapping[str, str]]
 def write_protos(
     files: Iterable[FileDescriptorProto], out: Path, comments: Mapping[str, str] | None = None
 ) -> list[Path]:
-    """Writes the .proto files below a folder; returns their paths.
+    """Write the .proto files below a folder, and return their paths.
 
-    Declared messages are in one file for each package. Files that come with protobuf are left out.
+    Declared messages go into one file per package. Files that ship with protobuf are skipped.
 
     Raises:
-        ConfigurationError: a file that somebody else has written is in the way, or a file can't be written.
+        ConfigurationError: a file cannot be written, or would overwrite a file that this command did not write.
     """
     texts = {
         out / file.name: _MADE + proto_text(file, comments)
@@ -53,7 +53,9 @@ def write_protos(
         if not path.is_relative_to(out) or ".." in path.relative_to(out).parts or path.anchor != out.anchor:
             raise ConfigurationError(f"the agent names a file outside of --out, {str(path)!r}. Nothing was written.")
         if path.exists() and not path.read_text("utf-8", "replace").startswith(_MADE):
-            raise ConfigurationError(f"{path} is there, and not of this command: name another folder with --out")
+            raise ConfigurationError(
+                f"{path} exists and was not written by this command. Choose another folder with --out"
+            )
     try:
         for path, text in texts.items():
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -64,7 +66,7 @@ def write_protos(
 
 
 def _by_package(files: Iterable[FileDescriptorProto]) -> list[FileDescriptorProto]:
-    """Puts the declared messages of each package into one file."""
+    """Merge the declared messages of each package into one file."""
     merged: dict[str, FileDescriptorProto] = {}
     for file in files:
         name = _file_name(file)

@@ -1,4 +1,4 @@
-"""From a file's descriptor to the text of its .proto file. Pure."""
+"""Convert a file descriptor to the text of a .proto file. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _INDENT = "  "
 
 
 def proto_text(file: FileDescriptorProto, comments: Mapping[str, str] | None = None) -> str:
-    """The file's text, without custom options.
+    """Return the text of the file, without custom options.
 
     Args:
-        file: the description, as protoc or a descriptor pool gives it.
-        comments: texts to stand before messages, by full name.
+        file: the descriptor, from protoc or a descriptor pool.
+        comments: the comments to put before messages, by full name.
 
     Raises:
-        ConfigurationError: the file is written in an edition of protobuf, or has groups or extensions.
+        ConfigurationError: the file uses a protobuf edition, groups or extensions.
     """
     syntax = file.syntax or "proto2"
     if syntax not in ("proto2", "proto3") or file.extension:
@@ -137,7 +137,7 @@ def _service(service: ServiceDescriptorProto) -> Iterator[str]:
 
 
 def _options(options: Message) -> Iterator[str]:
-    """Those that protobuf itself knows, but for what the text says otherwise."""
+    """Yield protobuf's built-in options, except those that the syntax already expresses."""
     for field, value in options.ListFields():
         if field.is_extension or field.type == FieldDescriptor.TYPE_MESSAGE or field.name == "map_entry":
             continue
@@ -151,7 +151,7 @@ def _options(options: Message) -> Iterator[str]:
 
 
 def _reserved(ranges: Iterable[Message], names: Iterable[str], last: int, beyond: int) -> Iterator[str]:
-    """`beyond`: 1 where a range's end is not in it, as in messages, and 0 for enums."""
+    """Yield the ``reserved`` lines. `beyond` is 1 for messages, whose range ends are exclusive, and 0 for enums."""
     told: list[str] = []
     for one in ranges:
         start, end = getattr(one, "start"), getattr(one, "end") - beyond  # noqa: B009
@@ -176,7 +176,7 @@ def _quoted(text: str) -> str:
 
 
 def _json_name(name: str) -> str:
-    """What protoc derives from a field's name: ``by_room`` is ``byRoom``."""
+    """Return the JSON name that protoc derives from a field name. ``by_room`` becomes ``byRoom``."""
     made, up = "", False
     for letter in name:
         if letter == "_":

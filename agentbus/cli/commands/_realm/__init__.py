@@ -1,7 +1,7 @@
-"""Create and operate a realm, in which the broker knows each node's identity and permissions.
+"""Create and manage a secure realm, in which the broker checks the identity and permissions of every node.
 
-`agentbus realm init DIR` creates keys, certificates and the configuration of nats-servers. Start the first one in
-DIR/servers/1 with `nats-server -c server.conf`, or let `agentbus server --secure` do both.
+`agentbus realm init DIR` creates the keys, the certificates and the nats-server configuration. To start the first
+server, run `nats-server -c server.conf` in DIR/servers/1. `agentbus server --secure` does both steps at once.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from ._realm_sync import pushed, take_over
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_acts(
         parser,
         {
@@ -32,16 +31,17 @@ def configure(parser: ArgumentParser) -> None:
                 configure=_change.configure,
                 execute=_change.execute,
             ),
-            "push": Act(summary="send the realm's present state to the servers", configure=_folder, execute=_push),
-            "renew": Act(summary="renew the servers' certificate", configure=_renew_words, execute=_renew),
-            "rotate": Act(summary="give a role a new signing key", configure=_rotate_words, execute=_rotate),
-            "token": Act(summary="make a token that admits one node, once", configure=_token_words, execute=_token),
+            "push": Act(summary="send the realm's current settings to the servers", configure=_folder, execute=_push),
+            "renew": Act(summary="renew the servers' TLS certificate", configure=_renew_words, execute=_renew),
+            "rotate": Act(summary="replace the signing key of a role", configure=_rotate_words, execute=_rotate),
+            "token": Act(
+                summary="create a one-time token that admits one node", configure=_token_words, execute=_token
+            ),
         },
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
     run = {
         "init": _init,
         "show": _show,
@@ -72,7 +72,8 @@ def _init_words(parser: ArgumentParser) -> None:
         "--host",
         action="append",
         default=[],
-        help="a server's name or address for clients; one for all, or one each (default: 127.0.0.1)",
+        help="the host name or address that clients connect to; give it once for all servers, or once per server "
+        "(default: 127.0.0.1)",
     )
     parser.add_argument("--port", type=port, default=4222, help="the first server's port (default: 4222)")
     parser.add_argument("--listen", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
@@ -142,12 +143,14 @@ def _push(arguments: Namespace) -> int:
 
 def _renew_words(parser: ArgumentParser) -> None:
     _folder(parser)
-    parser.add_argument("--no-push", action="store_true", help="change the files only: servers read them when started")
+    parser.add_argument(
+        "--no-push", action="store_true", help="change only the files; the servers read them at their next start"
+    )
     parser.add_argument(
         "--host",
         action="append",
         default=[],
-        help="a server's new name or address for clients; one for all, or one each",
+        help="a new host name or address for clients to connect to; give it once for all servers, or once per server",
     )
 
 
@@ -159,7 +162,7 @@ def _renew(arguments: Namespace) -> int:
     logs.configure("error")
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
-    before = RealmFolder(arguments.folder)  # servers that run are reached as they were
+    before = RealmFolder(arguments.folder)  # Running servers are still reached with the old settings.
     until = realm.renew(now_s, arguments.host)
     told = [] if arguments.no_push else asyncio.run(reload(before, now_s))
     moved = {"urls": list(realm.public.urls)} if arguments.host else {}
@@ -169,9 +172,13 @@ def _renew(arguments: Namespace) -> int:
 
 def _rotate_words(parser: ArgumentParser) -> None:
     _folder(parser)
-    parser.add_argument("role", help="agent, observer, operator, enroller, joiner or approver")
-    parser.add_argument("--cut", action="store_true", help="make everything void that the former key has signed")
-    parser.add_argument("--no-push", action="store_true", help="change the files only; agentbus realm push tells later")
+    parser.add_argument("role", help="the role: agent, observer, operator, enroller, joiner or approver")
+    parser.add_argument("--cut", action="store_true", help="invalidate everything that the previous key has signed")
+    parser.add_argument(
+        "--no-push",
+        action="store_true",
+        help="change only the files; update the servers later with agentbus realm push",
+    )
 
 
 def _rotate(arguments: Namespace) -> int:
@@ -191,17 +198,29 @@ def _rotate(arguments: Namespace) -> int:
 
 def _token_words(parser: ArgumentParser) -> None:
     _folder(parser)
-    parser.add_argument("file", type=Path, metavar="FILE", help="the file to write the token to, of mode 0600")
-    parser.add_argument("--node", required=True, metavar="NAME", help="the name of the admitted node")
-    parser.add_argument("--role", default="agent", help="its role (default: agent)")
+    parser.add_argument("file", type=Path, metavar="FILE", help="the file to write the token to; it gets mode 0600")
+    parser.add_argument("--node", required=True, metavar="NAME", help="the name of the node to admit")
+    parser.add_argument("--role", default="agent", help="the node's role (default: agent)")
     parser.add_argument(
-        "--agent", action="append", default=[], metavar="NAME", help="an agent that it may host, or '*'; repeatable"
+        "--agent",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="an agent that the node may host, or '*' for any agent; repeatable",
     )
     parser.add_argument(
-        "--job", action="append", default=[], metavar="NAME", help="a sharding job that it may work on; repeatable"
+        "--job",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="a sharding job that the node may work on; repeatable",
     )
     parser.add_argument(
-        "--valid", type=whole_seconds, default=86400, metavar="TIME", help="validity in seconds (default: 86400)"
+        "--valid",
+        type=whole_seconds,
+        default=86400,
+        metavar="TIME",
+        help="how long the token is valid (default: 86400 s)",
     )
 
 

@@ -1,4 +1,4 @@
-"""``agentbus realm change``: other buckets, jobs and ledgers, their room, and more servers."""
+"""``agentbus realm change``: add or remove buckets, jobs and ledgers, set their sizes, or add servers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The act's words."""
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     add_contents(parser.add_argument)
     for word, what in (("bucket", "a bucket"), ("job", "a sharding job"), ("escrow", "an escrow ledger")):
@@ -32,7 +31,7 @@ def configure(parser: ArgumentParser) -> None:
             action="append",
             default=[],
             metavar="NAME",
-            help=f"remove {what}; its data stays; repeatable",
+            help=f"remove {what} but keep its data; repeatable",
         )
     parser.add_argument(
         "--delete-data", action="store_true", help="also delete the data of removed buckets, jobs and ledgers"
@@ -42,34 +41,38 @@ def configure(parser: ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME=SIZE",
-        help="the size of a bucket or an escrow ledger, for example 2GiB; repeatable",
+        help="set the maximum size of a bucket or an escrow ledger, for example bank=2GiB; repeatable",
     )
     parser.add_argument(
         "--cluster",
         type=count,
         metavar="N",
-        help="turn the single server, which must be stopped, into a cluster of N, with its data",
+        help="convert a single server into a cluster of N servers and keep its data; stop the server first",
     )
     parser.add_argument(
         "--host",
         action="append",
         default=[],
-        help="with --cluster: a server's name or address for clients; one for all, or one each",
+        help="with --cluster: the host name or address that clients connect to; give it once for all servers, or "
+        "once per server",
     )
     parser.add_argument(
-        "--listen", default="", help="with --cluster: the address to listen on (default: that of the first server)"
+        "--listen", default="", help="with --cluster: the address to listen on (default: the first server's address)"
     )
-    parser.add_argument("--no-push", action="store_true", help="change the files only; agentbus realm push tells later")
+    parser.add_argument(
+        "--no-push",
+        action="store_true",
+        help="change only the files; update the servers later with agentbus realm push",
+    )
 
 
 def execute(arguments: Namespace) -> int:
-    """Runs the act."""
     from agentbus.security.realm._folder import RealmFolder
 
     contents = ("bucket", "job", "escrow", "remove_bucket", "remove_job", "remove_escrow", "room")
     given = [name for name in contents if getattr(arguments, name)]
     if arguments.cluster is not None and given:
-        raise UsageError(f"--cluster stands alone: change --{given[0].replace('_', '-')} before or after")
+        raise UsageError(f"--cluster stands alone. Change --{given[0].replace('_', '-')} in a separate command")
     if (arguments.host or arguments.listen) and arguments.cluster is None:
         raise UsageError("--host goes with --cluster; agentbus realm renew --host moves a server")
     if arguments.cluster is None and not given:
@@ -85,7 +88,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _removed_and_added(arguments: Namespace) -> str:
-    """One that is: the enroller, which sees no change then, would not make what was deleted."""
+    """Return a name that is both removed and added. The enroller would see no change and not recreate its data."""
     added = {"bucket": buckets_of(arguments.bucket), "job": arguments.job, "escrow": arguments.escrow}
     return min(
         (name for kind, new in added.items() for name in getattr(arguments, f"remove_{kind}") if name in new),
@@ -110,7 +113,8 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         rooms=dict(map(_room, arguments.room)),
     )
     gone = sorted({*before.streams} - {*left.streams})
-    if arguments.delete_data:  # as long as somebody may; and if it fails, the same command can be given again
+    # Delete first, while the permission exists. After a failure, the command can be repeated.
+    if arguments.delete_data:
         asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if there else 1.0))
     jwt = realm.change(layout, now_s)
     told: dict[str, Any] = {
@@ -132,7 +136,10 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
     streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
     servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
     tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})
-    note("start each server in its folder: nats-server -c server.conf; start the enroller anew, with the new enroller/")
+    note(
+        "Start each server in its folder with nats-server -c server.conf. Then restart the enroller with the "
+        "new enroller/ folder."
+    )
 
 
 def _room(word: str) -> tuple[str, int]:

@@ -1,6 +1,6 @@
-"""The options for creating a realm: its contents, and the conditions for newcomers.
+"""The options that define a new realm's contents and its admission rules.
 
-`agentbus realm init` and `agentbus server --secure` share them.
+``agentbus realm init`` and ``agentbus server --secure`` share them.
 """
 
 from __future__ import annotations
@@ -21,56 +21,58 @@ WORDS = ("bucket", "job", "escrow", "admit", "quota", "probation")
 
 
 def add_founding(add: Callable[..., Any], *, name: str = "--name") -> None:
-    """The words. `add`: a parser's `add_argument`, or a group's; `name`: the word for the realm's name."""
-    add(name, dest="realm_name", default="default", metavar="NAME", help="the new realm's name (default: default)")
+    """Add the options for a new realm. `add` is an ``add_argument`` method, and `name` is the flag for its name."""
+    add(name, dest="realm_name", default="default", metavar="NAME", help="the name of the new realm (default: default)")
     add_contents(add)
     add(
         "--admit",
         action="append",
         default=[],
         metavar="FORM",
-        help="a condition for newcomers: join-key, quorum:K (K members vouch), puzzle:BITS (a speed bump); "
-        "repeatable, and all must be met (default: join-key)",
+        help="a condition that new nodes must meet: join-key (know the shared secret), quorum:K (be vouched for "
+        "by K members) or puzzle:BITS (do a proof of work); repeatable, and all conditions must be met "
+        "(default: join-key)",
     )
     add(
         "--quota",
         type=_quota,
         default="",
         metavar="N/TIME[:no-vote]",
-        help="how many newcomers one sponsor may bring in that time; more are declined, or have no vote",
+        help="how many new nodes one member may sponsor within TIME; further nodes are declined, or with "
+        ":no-vote are admitted without a vote",
     )
     add(
         "--probation",
         type=whole_seconds,
         default=0,
         metavar="TIME",
-        help="seconds in which a newcomer has no vote",
+        help="how long a new node must wait before it may vote",
     )
 
 
 def _quota(text: str) -> str:
-    """A quota, its period in seconds. `AdmissionConfig` checks the rest."""
+    """Convert the period of a quota to seconds. The admission config validates the rest."""
     number, _, rest = text.partition("/")
     period, colon, beyond = rest.partition(":")
     return f"{number}/{whole_seconds(period)}{colon}{beyond}" if period[-1:].isalpha() else text
 
 
 def add_contents(add: Callable[..., Any]) -> None:
-    """The words for what there is in a realm. `add`: a parser's `add_argument`, or a group's."""
+    """Add the options for buckets, jobs and ledgers. `add` is an ``add_argument`` method."""
     add(
         "--bucket",
         action="append",
         default=[],
         metavar="NAME[=KEYS]",
-        help="a bucket, and the keys that agents may write, where {agent} is the agent's name (default: {agent}.>); "
-        "repeatable",
+        help="add a key-value bucket; KEYS is the pattern of keys that agents may write, in which {agent} stands "
+        "for the agent's name (default: {agent}.>); repeatable",
     )
-    add("--job", action="append", default=[], metavar="NAME", help="a sharding job; repeatable")
-    add("--escrow", action="append", default=[], metavar="NAME", help="an escrow ledger; repeatable")
+    add("--job", action="append", default=[], metavar="NAME", help="add a sharding job; repeatable")
+    add("--escrow", action="append", default=[], metavar="NAME", help="add an escrow ledger; repeatable")
 
 
 def buckets_of(words: Iterable[str]) -> dict[str, list[str]]:
-    """The buckets that ``NAME[=KEYS]`` say, to the keys that agents may write."""
+    """Parse ``NAME[=KEYS]`` arguments into the writable key patterns of each bucket."""
     buckets: dict[str, list[str]] = {}
     for word in words:
         name, _, keys = word.partition("=")
@@ -79,7 +81,7 @@ def buckets_of(words: Iterable[str]) -> dict[str, list[str]]:
 
 
 def layout_of(arguments: Namespace) -> Layout:
-    """The `Layout` that the words say."""
+    """Build the realm's layout from the arguments."""
     from agentbus.security.realm._permissions import Layout
 
     buckets = buckets_of(("checkpoints", *arguments.bucket))
@@ -89,7 +91,7 @@ def layout_of(arguments: Namespace) -> Layout:
 
 
 def demands_of(arguments: Namespace) -> AdmissionConfig:
-    """The `AdmissionConfig` that the words say."""
+    """Build the realm's admission config from the arguments."""
     from agentbus.security.realm._admission_config import JOIN_KEY, AdmissionConfig
 
     return AdmissionConfig(
@@ -98,12 +100,12 @@ def demands_of(arguments: Namespace) -> AdmissionConfig:
 
 
 def given(arguments: Namespace) -> list[str]:
-    """Those words that were given, as they are written; without the realm's name."""
+    """Return the flags for a new realm that were given, except for the realm's name."""
     return [f"--{word}" for word in WORDS if getattr(arguments, word)]
 
 
 def check_founded(arguments: Namespace, realm: RealmFolder) -> None:
-    """Raises `UsageError` for words that a realm which is there already does not follow: they make none anew."""
+    """Raise `UsageError` if the options differ from an existing realm, because they would have no effect."""
     from agentbus.security.realm._admission_config import read_demands
 
     wished, made = layout_of(arguments), realm.state.layout
@@ -119,14 +121,14 @@ def check_founded(arguments: Namespace, realm: RealmFolder) -> None:
     }
     if other := [f"--{word}" for word, equal in same.items() if getattr(arguments, word) and not equal]:
         raise UsageError(
-            f"the realm in {realm.folder} was made otherwise than {', '.join(other)} says: leave the word out "
-            "(see agentbus realm show), or make another realm with --data; who is admitted stands in "
-            "enroller/admission.json"
+            f"the realm in {realm.folder} was created with other values for {', '.join(other)}. Leave these "
+            "options out (see agentbus realm show), or create another realm with --data. The admission "
+            "rules are in enroller/admission.json"
         )
 
 
 def files_of(realm: RealmFolder) -> dict[str, Any]:
-    """What there is in a realm's folder, for the user."""
+    """Return the realm's name, URLs and paths for display."""
     return {
         "realm": realm.public.realm,
         "urls": list(realm.public.urls),

@@ -1,4 +1,4 @@
-"""The operator's acts and the servers: what they know is taken over first, and they are told of each act."""
+"""Keep a realm's folder and its servers in sync. Read the servers' state before a change, and push it afterwards."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ if TYPE_CHECKING:
 
 
 def take_over(realm: RealmFolder, now_s: int) -> bool:
-    """Takes over what the servers know and this folder does not; returns whether a server is there."""
+    """Merge the servers' state into the folder. Return whether a server was reachable."""
 
     from agentbus.security.realm import _server_updates as pushing
 
     logs.configure("error")
     try:
         asyncio.run(pushing.take_over(realm, now_s))
-    except NotConnected:  # who tells the servers afterwards learns why
+    except NotConnected:  # The later push reports the cause.
         return False
     return True
 
 
 def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, saved: bool = True) -> list[str]:
-    """Tells the servers; returns their names. Those that could not be told are named on standard error.
+    """Push the account to the servers, and return their names. Report unreachable servers on standard error.
 
     Args:
-        there: whether one was there just now. If not, it is looked for once more, for a moment.
-        saved: that none is there is no failure, as the act counts when they start. False: of `realm push`, which also
-            tells of the streams' account.
+        there: whether a server was reachable just before. If not, only a short attempt is made.
+        saved: whether the change takes effect at the next server start, so that an unreachable server is not an error.
+            ``realm push`` passes False, which also pushes the account of the streams.
     """
 
     from agentbus.security.realm._server_updates import push, untold

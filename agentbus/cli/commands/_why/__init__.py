@@ -1,11 +1,13 @@
-"""Show why a message was sent: the tree of causes. Of a job: who bid or refused, who won, and why.
+"""Trace the causes of a message, or show how a job was awarded.
 
-ID is the id of a message or of a job: what logs call message_id and job, `ctx.message_id`, a deal's `job`, and what the
-note of an error says. The tree begins with the first message of the chain. Below each message are those that its
-handler has sent. Without ID, the newest jobs are shown as their buyers saw them.
+ID is the ID of a message or a job. You can find it in the log fields message_id and job, in `ctx.message_id`, in a
+deal's `job`, and in the note of an error. Without ID, the command lists the newest jobs and their outcomes.
 
-Each node keeps its last 16,384 requests, answers and durable events, and as many decisions of its agents, until it
-ends. Of other messages only the id, the answers and what followed from them are shown.
+For a message, the command prints a tree that starts with the first message of the chain. Below each message are the
+messages that its handler sent. For a job, it shows which agents bid or refused, which agent won, and why.
+
+Each node remembers its last 16,384 requests, replies and durable events, and the same number of bidding decisions,
+until it stops. For any other message, the tree shows only the ID, the replies and the effects.
 """
 
 from __future__ import annotations
@@ -22,26 +24,28 @@ LIMIT = 1000
 
 
 def configure(parser: ArgumentParser) -> None:
-    """The command's words."""
     add_link(parser)
     parser.add_argument(
-        "id", nargs="?", default="", metavar="ID", help="a message's or a job's id (default: the newest jobs)"
+        "id", nargs="?", default="", metavar="ID", help="the ID of a message or a job (default: list the newest jobs)"
     )
-    parser.add_argument("--tree", action="store_true", help="of a job, show the tree of causes, too")
+    parser.add_argument("--tree", action="store_true", help="for a job, also show the tree of causes")
     parser.add_argument(
-        "--limit", type=count, default=LIMIT, metavar="N", help=f"messages in the tree (default: {LIMIT:,})"
+        "--limit",
+        type=count,
+        default=LIMIT,
+        metavar="N",
+        help=f"the maximum number of messages in the tree (default: {LIMIT:,})",
     )
     parser.add_argument(
         "--timeout",
         type=seconds,
         default=TIMEOUT_S,
         metavar="TIME",
-        help=f"seconds to wait for the first node to answer (default: {TIMEOUT_S:g})",
+        help=f"how long to wait for the first node to reply (default: {TIMEOUT_S:g} s)",
     )
 
 
 def execute(arguments: Namespace) -> int:
-    """Asks, and prints."""
 
     if arguments.id:
         asyncio.run(explain(arguments))

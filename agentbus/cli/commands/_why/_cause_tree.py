@@ -1,4 +1,4 @@
-"""The tree of a chain of messages, and which of them are shown when there are too many. Pure."""
+"""Arrange a chain of messages as a tree, and format it as table rows or JSON records. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from ._chain_search import Chain
 
 COLUMNS = ("TIME", "MESSAGE", "ID", "ANSWER")
 ANSWERS = 10
-"""Answers to one message that are shown."""
+"""The maximum number of replies that are shown for one message."""
 WANTED = " <--"
-"""What stands behind the message that was asked for."""
+"""The marker after the requested message."""
 
 
 class Branch(NamedTuple):
-    """A message in the tree, or a place for some that are not shown.
+    """A message in the tree, or a placeholder for hidden messages.
 
     Attributes:
-        id: the message's; empty for those that are not shown.
-        lasts: for its ancestors below the first message, and for itself, whether they are the last of their kind.
-        hidden: how many are not shown here, without those that they have caused.
+        id: the message ID, or empty for a placeholder.
+        lasts: whether each ancestor below the root, and the message itself, is the last of its siblings.
+        hidden: the number of messages that the placeholder stands for, without their descendants.
     """
 
     id: str
@@ -35,14 +35,14 @@ class Branch(NamedTuple):
 
 
 class Tree:
-    """A chain as a tree.
+    """A chain of messages as a tree of causes and effects.
 
     Args:
-        chain: what is known of it.
+        chain: the known messages.
 
     Attributes:
-        first, wanted: the ids of the chain's first message, and of the one that is asked for.
-        size: how many messages there are.
+        first, wanted: the IDs of the chain's first message and of the requested message.
+        size: the number of messages.
     """
 
     def __init__(self, chain: Chain) -> None:
@@ -54,7 +54,7 @@ class Tree:
                 continue
             cause = message.cause or self.first
             if cause not in known and cause != self.first:
-                self._above.setdefault(cause, self.first)  # nobody has kept it, so its own cause is not known
+                self._above.setdefault(cause, self.first)  # No node stored the cause, so its parent is unknown.
             self._above[message.id] = cause
         self._below: dict[str, list[str]] = {}
         for each, cause in self._above.items():
@@ -62,9 +62,11 @@ class Tree:
         self.size = len(self._chosen(len(self._above) + 1))
 
     def branches(self, limit: int) -> Iterator[Branch]:
-        """The messages, each before those that it has caused. Of more than `limit`, those are shown that the wanted one
-        has caused, nearest first, and then those nearest to the first one; always the way from the first to the
-        wanted."""
+        """Yield the messages in depth-first order.
+
+        The path from the first message to the requested message is always included. The rest of `limit` goes first to
+        the nearest effects of the requested message, and then to the messages nearest to the first.
+        """
         chosen = self._chosen(limit)
         waiting = [Branch(self.first, ())]
         while waiting:
@@ -96,7 +98,7 @@ class Tree:
 
 
 def records(chain: Chain, tree: Tree) -> Iterator[Mapping[str, Any]]:
-    """The messages for programs. Of one that nobody has kept only the id and the answers are known."""
+    """Yield the messages as JSON records. A message that no node has stored has only its ID and its replies."""
     for here, _, _ in tree.branches(tree.size):
         facts = {"id": here, "wanted": here == tree.wanted, "sender": sender_of(here)}
         message = chain.messages.get(here)
@@ -110,7 +112,7 @@ def records(chain: Chain, tree: Tree) -> Iterator[Mapping[str, Any]]:
 
 
 def rows(chain: Chain, tree: Tree, realm: str, limit: int) -> Iterator[tuple[str, str, str, str]]:
-    """The messages for people, as `COLUMNS`."""
+    """Yield the messages as rows for `COLUMNS`."""
     for here, lasts, hidden in tree.branches(limit):
         above = "".join("   " if last else "│  " for last in lasts[:-1])
         lead = above + ("└─ " if lasts[-1] else "├─ ") if lasts else ""
@@ -134,7 +136,7 @@ def _time(at_us: int) -> str:
 
 
 def _sentence(message: SentMessage, realm: str) -> str:
-    """Who has sent what to whom."""
+    """Describe the sender, the type and the recipient of a message."""
     kind, _, place = message.subject.removeprefix(f"{realm}.").partition(".")
     to, _, topic = place.partition(".")
     sender = sender_of(message.id)
@@ -150,7 +152,7 @@ def _sentence(message: SentMessage, realm: str) -> str:
         case "ev" | "log":
             said = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
             said += f" to {topic}" if topic else ""
-        case "does":  # no message: see `agentbus.conversations._activity_records`
+        case "does":  # This is an activity, not a message. See `agentbus.conversations._activity_records`.
             said = f"{sender} {place}"
         case _:
             said = f"{sender} sends {message.type}"
@@ -159,20 +161,20 @@ def _sentence(message: SentMessage, realm: str) -> str:
 
 
 def _budget(message: SentMessage) -> tuple[str, str]:
-    """The name of the budget that pays, and who has set it; empty for none."""
+    """Return the name and the owner of the budget that pays for the message. Both are empty without a budget."""
     name, _, owner = message.budget.partition(" of ")
     return name, owner or (sender_of(message.first or message.id) if name else "")
 
 
 def _unkept(message_id: str, answers: Sequence[SentAnswer]) -> str:
-    """The same of a message that nobody has kept: only who has answered it is known."""
+    """Describe a message that no node has stored. Only its responders are known."""
     sender = sender_of(message_id) or ("" if place_of(message_id) != (-1, -1) else "another client")
     to = sender_of(answers[0].id) if len(answers) == 1 else ""
     return f"a message{f' of {sender}' * bool(sender)}{f' to {to}' * bool(to)} that nobody has kept"
 
 
 def _ended(message: SentMessage | None, answers: Sequence[SentAnswer]) -> str:
-    """How a message has ended."""
+    """Summarize the replies to a message."""
     if len(answers) == 1:
         return _outcome(message, answers[0])
     if not answers:
@@ -183,7 +185,7 @@ def _ended(message: SentMessage | None, answers: Sequence[SentAnswer]) -> str:
 
 
 def _outcome(message: SentMessage | None, answer: SentAnswer) -> str:
-    """How a request has ended, and how long that took by the clocks of both nodes."""
+    """Describe the outcome and duration of a request. The duration compares the clocks of two nodes."""
     parts = f"{answer.parts:,} part{'s' * (answer.parts != 1)}" if answer.parts else ""
     took_s = -1.0 if message is None else (answer.at_us - message.at_us) / 1e6
     took = "" if took_s < 0 else f"{took_s * 1000:.3g} ms" if took_s < 1 else f"{took_s:,.1f} s"

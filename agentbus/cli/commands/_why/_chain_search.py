@@ -1,9 +1,9 @@
-"""Finds out which messages belong to a chain, by questions to all nodes. Pure.
+"""Find the messages of a chain through queries to all nodes. This module does no I/O.
 
-The first question is about the message that is asked for. What is told says with which message the chain began, so that
-the second question gets the whole chain. The last one is for the answers to the requests in it: whoever answers does
-not know what caused a request. Answers are asked for, too, to messages that no node has kept: their senders have ended,
-but those who answered may still run.
+The first query is about the requested message. Its result names the first message of the chain, so the second query
+returns the whole chain. The last query fetches the replies to the chain's requests, because a responder does not know
+what caused a request. It also covers messages that no node has stored, since their responders may still run after their
+senders have stopped.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from agentbus.runtime._cause_queries import question_about, questions_for_answer
 
 
 class Chain:
-    """What is known of the chain to which a message belongs.
+    """The known part of the chain that a message belongs to.
 
     Args:
-        wanted: the id of the message, or of an answer to one.
+        wanted: the ID of a message or of a reply.
 
     Attributes:
-        messages: those that a node has kept, by id.
-        nodes: whose node has told of them, by id.
+        messages: the messages that some node has stored, by ID.
+        nodes: the node that reported each message, by ID.
     """
 
     def __init__(self, wanted: str) -> None:
@@ -37,8 +37,10 @@ class Chain:
 
     @property
     def wanted(self) -> str:
-        """The id of the message that is asked for; for an answer, that of the request, which lacks the sender's name as
-        long as only the answer is known."""
+        """The ID of the requested message, or of its request if it is a reply.
+
+        As long as only the reply is known, the ID lacks the sender's name.
+        """
         place = self._answered or self._place
         if (found := next((known for known in self.messages if place_of(known) == place), None)) is not None:
             return found
@@ -48,11 +50,11 @@ class Chain:
 
     @property
     def known(self) -> bool:
-        """Whether any node knows anything of the message."""
+        """Whether any node has information about the message."""
         return bool(self.messages or self.answers(self.wanted))
 
     def _unkept(self) -> set[str]:
-        """The ids of messages that have caused known ones, and of which nobody has told."""
+        """Return the IDs of messages that caused known messages, but that no node has reported."""
         return {each for message in self.messages.values() for each in (message.cause, message.first)} - {
             "",
             *self.messages,
@@ -60,18 +62,18 @@ class Chain:
 
     @property
     def first(self) -> str:
-        """The id of the chain's first message, as far as it is known."""
+        """The ID of the earliest known message of the chain."""
         wanted = self.wanted
         if (message := self.messages.get(wanted)) is not None:
             return message.first or message.id
         return next((each.first for each in self.messages.values() if each.cause == wanted), wanted)
 
     def answers(self, request: str) -> list[SentAnswer]:
-        """The answers to a message, in the order of their times."""
+        """Return the replies to a message, oldest first."""
         return sorted(self._answers.get(place_of(request), {}).values(), key=lambda answer: answer.at_us)
 
     def questions(self) -> list[bytes]:
-        """What to ask all nodes next; empty when all is known."""
+        """Return the next queries for all nodes, or an empty list when the search is complete."""
         about = self.first if self._wanted in self._asked else self._wanted
         questions = [] if about in self._asked else [question_about(about)]
         self._asked.add(about)
@@ -83,7 +85,7 @@ class Chain:
         return questions + questions_for_answers(requests)
 
     def take(self, bodies: Iterable[bytes]) -> None:
-        """Takes what nodes have told."""
+        """Add the replies of the nodes."""
         for body in bodies:
             match read(body):
                 case node, SentMessage() as message:

@@ -1,4 +1,4 @@
-"""What was decided about jobs, as ``agentbus why`` shows it."""
+"""Fetch and print the bidding decisions about jobs for ``agentbus why``."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ COLUMNS = ("TIME", "AGENT", "NODE", "DECISION", "DETAILS")
 JOB_COLUMNS = ("TIME", "JOB", "OUTCOME", "DETAILS")
 ENDS = ("done", "not done")
 NEWEST = 50
-"""Jobs that are shown when none is named."""
+"""The number of jobs that are listed if no ID is given."""
 
 
 async def show_newest(arguments: Namespace) -> None:
-    """Asks all nodes, and shows the newest jobs. Raises `NoResponders` when nobody knows of any."""
+    """List the newest jobs of all nodes. Raises `NoResponders` if no node knows a job."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         known = read_decisions(await link.collect(Subjects(arguments.realm).why(), timeout_s=arguments.timeout))
     entries = [entry for entry in known if entry["what"] in ENDS][-NEWEST:]
@@ -41,7 +41,7 @@ async def show_newest(arguments: Namespace) -> None:
 
 
 async def show(arguments: Namespace) -> None:
-    """As ``agentbus why`` with the id of a job, ``arguments.job``, or without one. Raises `NoResponders`."""
+    """Show the job ``arguments.job``, or the newest jobs if it is empty. Raises `NoResponders`."""
     if not arguments.job:
         await show_newest(arguments)
         return
@@ -54,7 +54,7 @@ async def show(arguments: Namespace) -> None:
 
 
 def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
-    """Shows what was decided about a job."""
+    """Print the decisions about a job."""
     with Screen(COLUMNS, (), live=False) as screen:
         if as_json:
             screen.records(entries)
@@ -63,7 +63,7 @@ def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> No
 
 
 def read_decisions(bodies: Iterable[bytes]) -> list[dict[str, Any]]:
-    """The decisions, by time; what is none is left out: others may speak on the subject."""
+    """Parse decisions and sort them by time. Skip anything else, because other programs may use the subject."""
     found: list[dict[str, Any]] = []
     for body in bodies:
         try:

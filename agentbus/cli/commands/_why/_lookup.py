@@ -1,4 +1,4 @@
-"""What is known of an id: the decisions about a job, or the tree of causes of a message."""
+"""Look up an ID, and print either the decisions about that job or the causes of that message."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from ._chain_search import Chain
 from ._job_decisions import read_decisions, show_decisions
 
 GUIDES = str.maketrans("├└│─", "|`|-")
-"""The lines of a tree, for an encoding that lacks them."""
+"""ASCII replacements for the lines of a tree, for encodings that lack box-drawing characters."""
 
 
 async def explain(arguments: Namespace) -> None:
-    """Asks all nodes, and shows what they know. Raises `NoResponders` when nobody knows anything."""
+    """Query all nodes and print the result. Raises `NoResponders` if no node knows the ID."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         decisions, chain = await _asked(link, arguments)
     tree = Tree(chain) if chain is not None and chain.known else None
@@ -50,7 +50,7 @@ async def explain(arguments: Namespace) -> None:
 
 
 def can_write(text: str) -> bool:
-    """Whether the encoding of standard output has these characters."""
+    """Return whether standard output can encode these characters."""
     try:
         text.encode(sys.stdout.encoding or "utf-8")
     except UnicodeEncodeError:
@@ -59,10 +59,11 @@ def can_write(text: str) -> bool:
 
 
 async def _asked(link: Link, arguments: Namespace) -> tuple[Sequence[dict[str, Any]], Chain | None]:
-    """The decisions about the job of that id, and the chain of the message of that id; of a job only if it is wanted.
+    """Return the decisions and the chain for an ID. For a job, the chain is returned only with ``--tree``.
 
-    Nodes of earlier versions tell of decisions only, and are silent when they know of none. So both are asked for at
-    once, and one that has come may make the other needless."""
+    Nodes of earlier versions report only decisions, and do not reply if they have none. Both queries therefore run
+    concurrently, and the first result may make the other unnecessary.
+    """
     subject = Subjects(arguments.realm).why()
     decisions = asyncio.create_task(link.collect(subject, arguments.id.encode(), timeout_s=arguments.timeout))
     chain = asyncio.create_task(_chain(link, subject, arguments.id, arguments.timeout))
