@@ -134,6 +134,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
     retryable = isinstance(error, AgentBusError) and bool(error.retryable)
     if retryable is not revive(kind, "", failure.error_type).retryable:  # an error class of the application
         failure.retryable = retryable
+    if isinstance(error, SchemaMismatch) and error.needs_stream:
+        failure.needs_stream = True
     return failure
 
 
@@ -151,6 +153,9 @@ def as_error(payload: bytes) -> AgentBusError:
     error = revive(failure.kind, failure.text, failure.error_type)
     if failure.HasField("retryable"):
         error.retryable = failure.retryable
+    if isinstance(error, SchemaMismatch):
+        # Older nodes do not set the field, and send only these words.
+        error.needs_stream = failure.needs_stream or "ask it by `stream`" in failure.text
     return error
 
 

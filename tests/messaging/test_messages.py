@@ -234,3 +234,14 @@ def test_what_json_cannot_say_is_a_mismatch() -> None:
         to_json(struct_pb2.Value(number_value=float("nan")))
     with pytest.raises(SchemaMismatch, match="UninterpretedOption"):
         to_json(UninterpretedOption.NamePart())
+
+
+@pytest.mark.parametrize(
+    ("text", "field", "expected"),
+    [("any words", True, True), ("ask it by `stream`", False, True), ("any words", False, False)],
+    ids=["field", "words of an older node", "neither"],
+)
+def test_needs_stream_survives_the_wire(text, field, expected):
+    error = SchemaMismatch(text)
+    error.needs_stream = field
+    assert as_error(to_failure(error).SerializeToString()).needs_stream is expected
