@@ -211,7 +211,7 @@ class Roll:
 
     @property
     def missing(self) -> int:
-        """How many have not answered."""
+        """The number of agents that have not replied."""
         return max(0, self.agents - len(self.answered))
 
 

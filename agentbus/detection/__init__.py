@@ -1,8 +1,11 @@
-"""Finds faulty agents: nodes measure one another's agents, and a quorum decides. Also detectors for data streams.
+"""Fault detection for agents, and anomaly detection for data streams.
 
-Use ``Node(url, agents=[Membership(lan()), Detection(quorum_of(1)), ...])``. When a quorum has convicted an agent, the
-node's agents hear a `Fault` on the topic ``{node}`` (`agentbus.faults`). `Quorum` and `Watch` are the state machines.
-The detectors for streams of data are in `detectors`.
+Nodes measure each other's agents, and a quorum of nodes decides whether an agent is faulty. Use ``Node(url,
+agents=[Membership(lan()), Detection(quorum_of(1)), ...])``. When a quorum has convicted an agent, the node's agents
+receive a `Fault` on the topic ``{node}`` (see `agentbus.faults`). `Quorum` and `Watch` are the underlying state
+machines.
+
+The anomaly detectors for data streams are in `detectors`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks accusations ("reproductions"): bounded in number and time, and in turns between their authors."""
+"""Check accusations by reproducing the fault. Checks are limited in number and time, and accusers take turns."""
 
 from __future__ import annotations
 
@@ -16,30 +16,33 @@ from .verdicts._model import Case, Finding, Reproduce
 
 
 class Said(Protocol):
-    """A finding of any package: an enum whose value is ``"confirmed"``, ``"denied"`` or ``"unknown"``."""
+    """A finding from any package: an enum whose value is ``"confirmed"``, ``"denied"`` or ``"unknown"``."""
 
     @property
     def value(self) -> Any: ...
 
 
 class Reproducer(Protocol):
-    """Checks an accusation, by what this node can see itself."""
+    """Checks an accusation against what this node can observe itself."""
 
     def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Coroutine[Any, Any, Said]:
-        """Returns a `Finding` or its equal. Return `CONFIRMED` and `DENIED` only if it is certain. An exception, or
-        taking longer than `reproduce_s`, counts as `UNKNOWN`."""
+        """Check the evidence, and return a `Finding` or an equivalent enum.
+
+        Return `CONFIRMED` or `DENIED` only if the result is certain. An exception counts as `UNKNOWN`, and so does
+        taking longer than `reproduce_s`.
+        """
         ...
 
 
 class Reproductions:
-    """The checks of one node.
+    """Runs a node's checks in round-robin order by accuser, so that no accuser can starve the others.
 
     Args:
-        reproducers: by kind of fault. If one is an agent that supervision has built anew, its present instance is
-            asked.
+        reproducers: the reproducer for each kind of fault. If it is an agent that was restarted, its current instance
+            is used.
         config: the settings.
-        log: for what goes wrong.
-        needed: whether a check is still needed, asked when its turn has come.
+        log: the logger for failed checks.
+        needed: returns whether a check is still needed. It is called just before the check starts.
         tell: called with each result.
     """
 
@@ -61,7 +64,7 @@ class Reproductions:
         self._over = False
 
     def ask(self, asked: Reproduce) -> Case | None:
-        """Starts a check now or later; returns the case if too many wait."""
+        """Queue a check. Return the case if the accuser's queue is full."""
         queue = self._waiting.setdefault(asked.author, deque())
         if len(queue) >= self._config.max_waiting or self._over:
             return asked.case
@@ -70,7 +73,7 @@ class Reproductions:
         return None
 
     async def close(self) -> None:
-        """Ends all."""
+        """Cancel all checks."""
         self._over = True
         self._waiting.clear()
         running = list(self._running)
@@ -84,7 +87,7 @@ class Reproductions:
             queue = self._waiting.pop(author)
             case = queue.popleft()
             if queue:
-                self._waiting[author] = queue  # behind the others
+                self._waiting[author] = queue  # Move the accuser to the back.
             if not self._needed(case):
                 continue
             task = asyncio.get_running_loop().create_task(self._run(case), name=f"reproduce {case.kind}")
@@ -109,6 +112,6 @@ class Reproductions:
             return Finding(said.value)
         except TimeoutError:
             self._log.warning("reproduction took too long", kind=case.kind, evidence=case.evidence)
-        except Exception as error:  # whatever the application's code raises: it has found out nothing
+        except Exception as error:  # An error in the application's reproducer proves nothing.
             self._log.warning("reproduction failed", kind=case.kind, evidence=case.evidence, error=repr(error))
         return Finding.UNKNOWN

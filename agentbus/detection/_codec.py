@@ -1,4 +1,4 @@
-"""Detection's messages: values and back. The events stand here for its service."""
+"""Convert detection values to and from protobuf messages, and re-export the message types for the service."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _FROM_WIRE = {number: finding for finding, number in _TO_WIRE.items()}
 
 
 def to_vote(vote: Vote) -> VoteMessage:
-    """A vote as a message."""
+    """Encode a vote."""
     case, by = vote.case, vote.by
     return wire.Vote(
         kind=case.kind,
@@ -50,7 +50,7 @@ def to_vote(vote: Vote) -> VoteMessage:
 
 
 def from_vote(message: VoteMessage) -> Vote:
-    """A message as a vote; a finding that is not known here is `UNKNOWN`, and counts for nothing."""
+    """Decode a vote. An unrecognized finding becomes `UNKNOWN`, and is not counted."""
     return Vote(
         case=Case(
             message.kind,
@@ -67,7 +67,7 @@ def from_vote(message: VoteMessage) -> Vote:
 
 
 def to_fault(verdict: Verdict) -> Fault:
-    """A verdict as the event that the node's agents hear."""
+    """Convert a verdict to the `Fault` event that the node's agents receive."""
     return Fault(
         kind=verdict.kind,
         agent=verdict.agent.name,
@@ -82,7 +82,7 @@ def to_fault(verdict: Verdict) -> Fault:
 def to_report(
     who: Witness, lag_s: float, loads: Sequence[Load], resting: Mapping[str, int] | None = None
 ) -> LoadReport:
-    """A node's loads as a message. `resting`: how many more agents of each group have nothing to do."""
+    """Encode a node's load report. `resting` is the number of unlisted idle agents in each group."""
     return LoadReport(
         node=who.node,
         epoch=who.id.epoch,
@@ -94,6 +94,6 @@ def to_report(
 
 
 def from_report(report: LoadReport) -> tuple[Witness, list[Load]]:
-    """The reporting agent, and the loads of its node's agents."""
+    """Decode a load report into the reporting agent and the loads of its node's agents."""
     loads = [Load(load.agent, load.group, load.latency_s, load.error_rate, load.queued) for load in report.agents]
     return Witness(PeerId(report.by, report.epoch), report.node), loads

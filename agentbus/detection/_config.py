@@ -1,4 +1,4 @@
-"""All settings of detection in one place."""
+"""The combined settings of fault detection."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from .watch._config import WatchConfig
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DetectionConfig:
-    """How a node accuses, checks accusations, and measures agents.
+    """The settings for measuring agents, accusing them and checking accusations.
 
     Attributes:
         verdicts: the quorum's settings.
-        watch: settings of the measurements; None: nothing is measured, and only calls of `Detection.accuse` accuse
-            agents.
-        reproductions: checks that run at once.
-        reproduce_s: seconds that a check may take; after that its result is `UNKNOWN`.
-        max_waiting: checks that may wait for one author's accusations; the result of more is `UNKNOWN`.
-        evidence_bytes: the largest evidence; accusations with more are neither sent nor accepted.
-        scores: scores of one stream that may wait to be sent, and that are remembered of all nodes; the oldest are
-            dropped.
-        score_names: streams of which scores are remembered.
+        watch: the settings of the measurements. With None, nothing is measured, and agents are accused only through
+            `Detection.accuse`.
+        reproductions: the maximum number of concurrent checks.
+        reproduce_s: the time limit of a check, in seconds. After it, the result is `UNKNOWN`.
+        max_waiting: the maximum number of queued checks per accuser. Further checks return `UNKNOWN`.
+        evidence_bytes: the maximum size of evidence. Larger accusations are neither sent nor accepted.
+        scores: the maximum number of scores per stream that wait to be sent, and that are remembered from all nodes.
+            The oldest are dropped.
+        score_names: the maximum number of streams whose scores are remembered.
     """
 
     verdicts: VerdictConfig = field(default_factory=VerdictConfig)
@@ -39,11 +39,14 @@ class DetectionConfig:
     def __post_init__(self) -> None:
         settle_numbers(self)
         if min(self.reproductions, self.max_waiting, self.evidence_bytes, self.scores, self.score_names) < 1:
-            raise ConfigurationError(f"{self}: every limit is at least 1")
+            raise ConfigurationError(f"{self}: every limit must be at least 1")
         if self.reproduce_s <= 0:
-            raise ConfigurationError(f"reproduce_s={self.reproduce_s}: a number of seconds above 0")
+            raise ConfigurationError(f"reproduce_s={self.reproduce_s}: use a number of seconds above 0")
 
 
 def quorum_of(faulty: int, *, watch: WatchConfig | None = None) -> DetectionConfig:
-    """The defaults for a fleet in which `faulty` nodes may lie at once; `quorum_of(3)` takes four witnesses."""
+    """Return the default settings for a fleet in which `faulty` nodes may lie at the same time.
+
+    A verdict then needs `faulty` + 1 witnesses, so ``quorum_of(3)`` needs four.
+    """
     return DetectionConfig(verdicts=VerdictConfig(faulty=faulty), watch=watch or WatchConfig())

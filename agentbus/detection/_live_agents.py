@@ -1,4 +1,4 @@
-"""The nodes of all living agents, by a view that may have thousands of them."""
+"""A cached map from live agents to their nodes, for fleets with thousands of agents."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from ..peers import Peer, PeerId, PeerView
 
 
 class Living:
-    """A `PeerView` that also knows the node of each agent. It looks through the agents again only after a change.
+    """A `PeerView` that also maps each agent to its node. The map is rebuilt only after a change.
 
     Args:
-        peers: the view. A tuple that it returns again has not changed; anything else is looked through each time.
+        peers: the underlying view. If it returns the same tuple again, nothing has changed. Any other result is scanned
+            on every call.
     """
 
     def __init__(self, peers: PeerView) -> None:
@@ -21,7 +22,7 @@ class Living:
 
     @classmethod
     def of(cls, peers: PeerView) -> Living:
-        """The view itself if it knows the nodes, else one that does."""
+        """Wrap the view, unless it is already wrapped."""
         return peers if isinstance(peers, Living) else cls(peers)
 
     def alive(self) -> Sequence[Peer]:
@@ -33,7 +34,7 @@ class Living:
         return self._peers.get(name)
 
     def nodes(self) -> Mapping[PeerId, str]:
-        """The node of each living agent; the same mapping until something changes."""
+        """Return the node of each live agent. The same object is returned until something changes."""
         alive = self.alive()
         if alive is not self._seen or not isinstance(alive, tuple):
             self._seen, self._nodes = alive, {peer.id: peer.node for peer in alive}

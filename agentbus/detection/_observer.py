@@ -1,4 +1,4 @@
-"""A node's observer: reports the node's load, probes other nodes, and finds abnormal agents."""
+"""Report this node's load, probe other nodes, and find abnormal agents."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from .watch._model import LAG, REPLY, Gauges, Measured, Suspicion
 from .watch._rates import measured
 
 NODES = "nodes"
-"""The group of measurements of whole nodes."""
+"""The group name for measurements of whole nodes."""
 MAX_PROBES = 1024
-"""Probes whose answers are waited for; the oldest are given up."""
+"""The maximum number of unanswered probes. The oldest are dropped."""
 
 
 class Observer:
-    """Carries out the measurements.
+    """Performs the I/O for `Watch`: it sends load reports and probes, and feeds in the measurements.
 
     Args:
         ctx: the agent's context.
-        me: the agent that answers for this node.
+        me: the agent that represents this node.
         gauges: the application's measurements.
         watch: the state machine.
     """
@@ -45,14 +45,14 @@ class Observer:
         self._probe_at = self._report_at = -inf
         self._lag_s = 0.0
 
-    # -- acting ----------------------------------------------------------------------------------------------------
+    # -- sending ---------------------------------------------------------------------------------------------------
 
     async def act(self, now: float, late_s: float) -> list[Suspicion]:
-        """Sends due reports and probes; returns the abnormal agents, once for each report.
+        """Send the reports and probes that are due. Return the abnormal agents once per report interval.
 
         Args:
-            now: the time.
-            late_s: seconds by which this call came late.
+            now: the current time.
+            late_s: the delay of this call, in seconds.
         """
         self._watch.late(late_s, now)
         self._lag_s = max(self._lag_s, late_s)
@@ -65,7 +65,7 @@ class Observer:
             self._report_at = now + self._config.report_s
         self._loads.take(self._activity.look(), now)
         if not self._activity.complete:
-            return []  # a large node is looked through in several turns
+            return []  # A large node is scanned over several ticks.
         await self._report(now)
         for gauge in self._gauges:
             self._watch.take(gauge.measured(), now)
@@ -99,10 +99,10 @@ class Observer:
     def _others(self) -> list[str]:
         return sorted(set(self._watch.living.nodes().values()) - {self._me.node})
 
-    # -- hearing ---------------------------------------------------------------------------------------------------
+    # -- receiving -------------------------------------------------------------------------------------------------
 
     def hear_report(self, report: LoadReport, now: float) -> None:
-        """Another node's load, checked to be its own."""
+        """Process another node's load report. The caller has verified its sender."""
         if report.node != self._me.node:
             self._take_report(report, now)
 
@@ -114,7 +114,7 @@ class Observer:
         self._watch.take([lag, *measured(loads, who.node, who.id.epoch, self._config)], now)
 
     def hear_echo(self, echo: ProbeEcho, now: float) -> None:
-        """Takes an answer to a probe. A lost answer says nothing about the probed node; silence does."""
+        """Process the reply to a probe. A single lost reply is ignored, and only lasting silence counts."""
         node, sent = self._probes.pop(echo.number, ("", 0.0))
         if node != echo.node:
             return
@@ -123,5 +123,5 @@ class Observer:
         self._watch.take([Measured(who.id, node, REPLY, now - sent, NODES, SLOW, self._config.latency_floor_s)], now)
 
     async def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Finding:
-        """Checks another node's suspicion against this node's own measurements."""
+        """Check another node's suspicion against this node's own measurements."""
         return self._watch.finding(kind, accused, evidence, self._ctx.now())

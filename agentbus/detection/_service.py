@@ -1,4 +1,4 @@
-"""The agent `Detection`, one on each node: accuses agents, checks accusations, votes, and publishes verdicts."""
+"""The `Detection` agent, which runs on every node. It accuses agents, checks accusations, and votes."""
 
 from __future__ import annotations
 
@@ -28,29 +28,29 @@ from .watch._machine import Watch
 from .watch._model import Gauges
 
 TICK_S = 0.05
-"""Seconds between two looks for due repetitions of votes, probes and reports. Verdicts never wait for it."""
+"""Seconds between two checks for due votes, probes and reports. Verdicts are published without this delay."""
 WATCHED = (SLOW, ERRING, OVERLOADED, SILENT)
-"""Kinds of faults that the measurements check, unless the application gives a reproducer."""
+"""The kinds of fault that are checked by measurement, unless the application supplies a reproducer."""
 AGAIN_S = 0.2
-"""Seconds until a verdict is published again that has not come back to its own node."""
+"""Seconds before a verdict is published again if this node has not received it."""
 MAX_UNTOLD = 1024
-"""Verdicts that may wait to come back; more are remembered by `verdicts`, but published only once."""
+"""The maximum number of verdicts that await delivery. Further verdicts are still listed by `verdicts`."""
 FRESH_S = 0.02
-"""Seconds for which the list of living agents is reused, as each message needs it."""
+"""Seconds for which the list of live agents is cached, because every message needs it."""
 HEARD = 8_192
-"""Messages of one type that may wait. The oldest are dropped, as they are sent again anyway."""
+"""The mailbox size for each message type. The oldest messages are dropped, because they are repeated anyway."""
 
 
 @dataclass(slots=True)
 class Untold:
-    """A verdict that has not come back to this node yet, and is to be published again."""
+    """A published verdict that this node has not yet received, and will therefore publish again."""
 
     fault: Fault
     again_at: float = -inf
 
 
 class View(Living):
-    """The living agents, by the node's present view, which may be replaced later. Read anew every `FRESH_S`."""
+    """The live agents in the node's current peer view, cached for `FRESH_S`. The peer view itself may be replaced."""
 
     def __init__(self, ctx: Context) -> None:
         super().__init__(ctx.peers)
@@ -59,42 +59,42 @@ class View(Living):
         self._alive: tuple[Peer, ...] = ()
 
     def alive(self) -> Sequence[Peer]:
-        """All, at most `FRESH_S` old."""
+        """Return the live agents. The result is at most `FRESH_S` old."""
         now = self._ctx.now()
         if now - self._asked_at >= FRESH_S:
             self._asked_at = now
-            self._alive = tuple(self._ctx.peers.alive())  # a tuple stays the same one
+            self._alive = tuple(self._ctx.peers.alive())  # The identity of the tuple shows that nothing has changed.
         return self._alive
 
     def refresh(self) -> None:
-        """Makes the next `alive` one of this moment."""
+        """Discard the cached list."""
         self._asked_at = -inf
 
     def get(self, name: str) -> Peer | None:
-        """One, of this moment."""
+        """Look up one agent without the cache."""
         return self._ctx.peers.get(name)
 
     def node_of(self, agent: PeerId) -> str | None:
-        """The node that hosts the agent; None if the agent is not believed alive."""
+        """Return the node that hosts the agent, or None if the agent is not considered alive."""
         return self.nodes().get(agent)
 
 
 class Detection(Agent):
-    """Finds faulty agents, together with the `Detection` of the other nodes.
+    """Finds faulty agents, together with the `Detection` agents of the other nodes.
 
-    It publishes a `Fault` for each verdict, to the topic of its own node. After a failure of its own it continues, and
-    keeps what it knows.
+    For each verdict, it publishes a `Fault` to the topic of its own node. If one of its handlers fails, it resumes and
+    keeps its state.
 
     Args:
-        config: the settings; all nodes of a realm should have the same.
-        reproducers: check accusations, by kind of fault. Without one, the measurements check "slow", "erring",
-            "overloaded" and "silent".
+        config: the settings. All nodes of a realm should use the same settings.
+        reproducers: the checker of accusations for each kind of fault. By default, the measurements check "slow",
+            "erring", "overloaded" and "silent".
         gauges: the application's measurements of agents.
-        thresholds: the distribution of the fleet's scores; by default the quantiles of the scores that this node knows.
-        electorate: the nodes with a vote. By default that of the node's identity; without an identity, every living
-            node has a vote.
-        speaks_for: the agent that answers for this node, and is convicted if the node is silent or accuses falsely. By
-            default this agent.
+        thresholds: the distribution of the fleet's scores. The default uses the scores that this node has received.
+        electorate: the nodes that may vote. The default comes from the node's identity. Without an identity, every live
+            node may vote.
+        speaks_for: the agent that represents this node, and is convicted if the node is silent or accuses falsely. The
+            default is this agent.
     """
 
     version = "1.0.0"
@@ -126,50 +126,54 @@ class Detection(Agent):
         self._ticked: float | None = None
         self._scores_at = 0.0
 
-    # -- what the application calls --------------------------------------------------------------------------------
+    # -- public interface ------------------------------------------------------------------------------------------
 
     async def accuse(self, kind: str, accused: PeerId, node: str, evidence: str) -> None:
-        """Accuses an agent of something that this node has seen itself. Best effort: nothing happens if the agent was
-        convicted of it already, is not believed alive, or runs on this node, or if too many cases are open. Accuse it
-        again later.
+        """Accuse an agent of a fault that this node has observed itself.
+
+        This is best effort. Nothing happens if the agent was already convicted of this fault, is not considered alive,
+        or runs on this node, or if too many cases are open. In the last case, accuse the agent again later.
 
         Args:
-            kind: of fault; the other nodes need a reproducer for it.
+            kind: the kind of fault. The other nodes need a reproducer for it.
             accused: the agent, in one lifetime of its node.
-            node: that hosts it.
+            node: the node that hosts the agent.
             evidence: the data that a reproducer needs to check the claim. All accusers of the same fault must give the
-                same.
+                same evidence.
         """
         if self._view is not None:
-            self._view.refresh()  # the caller may have just learnt of the agent, and does not repeat itself as votes do
+            self._view.refresh()  # The agent may be new, and unlike a vote, this call is not repeated.
         if len(evidence.encode()) <= self.config.evidence_bytes:
             await self._handle(Accuse(Case(kind, accused, node, evidence)))
 
     def verdicts(self) -> list[Verdict]:
-        """The verdicts, oldest first."""
+        """Return the verdicts, oldest first."""
         return self._quorum.verdicts() if self._quorum else []
 
     def convicted(self, agent: PeerId) -> bool:
-        """Whether a quorum has convicted the agent of anything, in that lifetime."""
+        """Return whether a quorum has convicted the agent of any fault in that lifetime."""
         return self._quorum is not None and self._quorum.convicted(agent)
 
     def share(self, name: str, timestamp_s: float, score: float, *, q: float = 0.99) -> bool | None:
-        """Shares a stream's score with the fleet, within half a second. Returns whether it is above the share `q` of
-        the fleet's scores; None while that is not known."""
+        """Share a score of a stream with the fleet. It is sent within half a second.
+
+        Returns whether the score is above the `q` quantile of the fleet's scores, or None while that quantile is
+        unknown.
+        """
         timestamp_s, score, q = number("timestamp_s", timestamp_s), number("score", score), number("q", q)
         top = self._thresholds.quantile(name, q)
         self._shared.say(name, Scored(self._here.node, timestamp_s, score))
         return None if top is None else score > top
 
     def scores(self, name: str) -> list[Scored]:
-        """The scores of a stream that are remembered, of all nodes, in the order in which they were heard."""
+        """Return the remembered scores of a stream from all nodes, in order of arrival."""
         return self._shared.known(name)
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     @on_start
     async def wake(self, ctx: Context) -> None:
-        """Creates the state machines. Messages sent through this context have no cause, so hops don't add up."""
+        """Create the state machines. Messages sent through this context have no cause, so hops do not accumulate."""
         self._ctx = ctx
         self._electorate = self._electorate or ctx.electorate
         me = Witness(PeerId(self.speaks_for or ctx.me, ctx.epoch), ctx.node)
@@ -186,13 +190,13 @@ class Detection(Agent):
 
     @on_stop
     async def close(self, ctx: Context) -> None:
-        """Ends the running checks."""
+        """Cancel the running checks."""
         if self._reproductions is not None:
             await self._reproductions.close()
 
     @every(TICK_S)
     async def act(self, ctx: Context) -> None:
-        """Does what is due."""
+        """Send the verdicts, votes, probes, reports and scores that are due."""
         now = ctx.now()
         late_s = 0.0 if self._ticked is None else max(0.0, now - self._ticked - TICK_S)
         self._ticked = now
@@ -209,11 +213,11 @@ class Detection(Agent):
                 self._scores_at = now + 10 * TICK_S
                 await self._tell_scores()
 
-    # -- hearing ---------------------------------------------------------------------------------------------------
+    # -- receiving -------------------------------------------------------------------------------------------------
 
     @on(VoteMessage, topic="vote", mailbox=HEARD, overflow="drop_oldest")
     async def hear_vote(self, message: VoteMessage, ctx: Context) -> None:
-        """A witness's vote."""
+        """Count a witness's vote."""
         if self._electorate is not None and not self._electorate.votes(message.by_node, ctx.sender_key or None):
             return
         if self._is_from(ctx, message.by_node, message.by_epoch) and self._fits(message):
@@ -221,8 +225,7 @@ class Detection(Agent):
 
     @on(Fault, topic="{node}")
     async def hear_verdict(self, fault: Fault, ctx: Context) -> None:
-        """One of this node's verdicts has come back, so its agents have heard it. Or a coordinator of this node reports
-        a learner: then other nodes are asked, too."""
+        """Confirm the delivery of a verdict, or accuse a learner that a coordinator on this node has reported."""
         accused = PeerId(fault.agent, fault.epoch)
         self._untold.pop((fault.kind, accused), None)
         if fault.kind == LEFT_OUT and not fault.witnesses and not fault.recovered:
@@ -230,18 +233,18 @@ class Detection(Agent):
 
     @on(LoadReport, topic="all", mailbox=HEARD, overflow="drop_oldest")
     async def hear_report(self, report: LoadReport, ctx: Context) -> None:
-        """A node's load."""
+        """Process a load report that was sent to all nodes."""
         if self._observer is not None and self._is_from(ctx, report.node, report.epoch):
             self._observer.hear_report(report, ctx.now())
 
     @on(LoadReport, topic="{node}", mailbox=HEARD, overflow="drop_oldest")
     async def hear_some_reports(self, report: LoadReport, ctx: Context) -> None:
-        """A node's load, told to some."""
+        """Process a load report that was sent to a sample of nodes."""
         await self.hear_report(report, ctx)
 
     @on(Probe, topic="{node}", mailbox=HEARD, overflow="drop_oldest")
     async def answer_probe(self, probe: Probe, ctx: Context) -> None:
-        """Gives a sign of life."""
+        """Reply to a probe."""
         me = self._here
         if self._is_from(ctx, probe.node, None):
             echo = ProbeEcho(node=me.node, epoch=me.id.epoch, by=me.id.name, number=probe.number)
@@ -249,29 +252,29 @@ class Detection(Agent):
 
     @on(ProbeEcho, topic="{node}", mailbox=HEARD, overflow="drop_oldest")
     async def hear_echo(self, echo: ProbeEcho, ctx: Context) -> None:
-        """A sign of life."""
+        """Process the reply to a probe."""
         if self._observer is not None and self._is_from(ctx, echo.node, echo.epoch):
             self._observer.hear_echo(echo, ctx.now())
 
     @on(Scores, topic="scores", mailbox=HEARD, overflow="drop_oldest")
     async def hear_scores(self, scores: Scores, ctx: Context) -> None:
-        """Another node's scores."""
+        """Store another node's scores."""
         if scores.node != ctx.node and self._is_from(ctx, scores.node, None):
             pairs = zip(scores.timestamps_s, scores.scores, strict=False)
             self._shared.add(scores.name, [Scored(scores.node, at, score) for at, score in pairs])
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internals -------------------------------------------------------------------------------------------------
 
     @property
     def _machine(self) -> Quorum:
         if self._quorum is None:
-            raise NotConnected("detection has not started: ask it when its node runs")
+            raise NotConnected("detection has not started. Start its node first")
         return self._quorum
 
     @property
     def _context(self) -> Context:
         if self._ctx is None:
-            raise NotConnected("detection has not started: ask it when its node runs")
+            raise NotConnected("detection has not started. Start its node first")
         return self._ctx
 
     @property
@@ -279,7 +282,7 @@ class Detection(Agent):
         return self._machine.me
 
     def _is_from(self, ctx: Context, node: str, epoch: int | None) -> bool:
-        """Whether a message comes from a living agent of the node, and its lifetime, that the message names."""
+        """Return whether the sender is a live agent of the node and epoch that the message names."""
         life = ctx.sender_epoch
         if not life or (epoch is not None and life != epoch):
             return False
@@ -299,7 +302,7 @@ class Detection(Agent):
         for effect in effects:
             match effect:
                 case Publish():
-                    with suppress(AgentBusError):  # it is said again
+                    with suppress(AgentBusError):  # The vote will be repeated.
                         await ctx.publish(to_vote(effect.vote), topic="vote")
                 case Convict():
                     verdict = effect.verdict
@@ -313,7 +316,7 @@ class Detection(Agent):
                         await self._found(refused, Finding.UNKNOWN)
 
     async def _tell_verdicts(self, now: float) -> None:
-        """Publishes verdicts to this node's agents until they have come back."""
+        """Publish verdicts to this node's agents until this agent receives them itself."""
         for untold in list(self._untold.values()):
             if untold.again_at <= now:
                 untold.again_at = now + AGAIN_S

@@ -1,4 +1,4 @@
-"""Scores of a user's streams, shared with the fleet, and the fleet's threshold for them. Pure."""
+"""Anomaly scores that nodes share with each other, and their quantiles. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ class Thresholds(Protocol):
     """The distribution of the fleet's scores, for example from an aggregate."""
 
     def quantile(self, name: str, q: float) -> float | None:
-        """The score of a stream below which the share `q` of all its scores lie; None while it is not known."""
+        """Return the `q` quantile of a stream's scores, or None while it is unknown."""
         ...
 
 
 class Scored(NamedTuple):
-    """One record's score. `timestamp_s` is the stream's own time, `score` 0 to 1."""
+    """The score of one record, from 0 to 1. `timestamp_s` is the time in the stream."""
 
     node: str
     timestamp_s: float
@@ -25,14 +25,13 @@ class Scored(NamedTuple):
 
 
 class SharedScores:
-    """The scores of all nodes that one node remembers, newest last.
+    """The recent scores of all nodes, as one node remembers them.
 
-    As `Thresholds` it takes the quantile of what it remembers: an estimate from a window, for fleets without an
-    aggregate.
+    It implements `Thresholds` by estimating quantiles from this window, for fleets that have no aggregate.
 
     Args:
-        limit: scores of one stream that are remembered, and that wait to be sent; the oldest are dropped.
-        names: streams that are remembered.
+        limit: the maximum number of scores per stream that are remembered or wait to be sent. The oldest are dropped.
+        names: the maximum number of streams.
     """
 
     def __init__(self, limit: int, names: int) -> None:
@@ -42,7 +41,7 @@ class SharedScores:
         self._untold: dict[str, deque[Scored]] = {}
 
     def add(self, name: str, scores: Sequence[Scored]) -> None:
-        """Scores of any node. Those that are no numbers from 0 to 1 are dropped, as is a stream too many."""
+        """Store scores from any node. Scores outside 0 to 1 are dropped, and so are streams beyond the limit."""
         known = self._known.get(name)
         if known is None:
             if len(self._known) >= self._names:
@@ -51,21 +50,21 @@ class SharedScores:
         known.extend(item for item in scores if isfinite(item.timestamp_s) and 0.0 <= item.score <= 1.0)
 
     def say(self, name: str, scored: Scored) -> None:
-        """A score of this node's, to be told to all."""
+        """Store a score of this node, and queue it for sending."""
         self.add(name, [scored])
         if name in self._known:
             self._untold.setdefault(name, deque(maxlen=self._limit)).append(scored)
 
     def take_untold(self) -> dict[str, deque[Scored]]:
-        """The scores that were not sent yet."""
+        """Remove and return the scores that have not been sent yet."""
         untold, self._untold = self._untold, {}
         return untold
 
     def known(self, name: str) -> list[Scored]:
-        """The remembered scores of a stream."""
+        """Return the remembered scores of a stream."""
         return list(self._known.get(name, ()))
 
     def quantile(self, name: str, q: float) -> float | None:
-        """The quantile of the remembered scores; None if there are none."""
+        """Return the quantile of the remembered scores, or None if there are none."""
         scores = sorted(item.score for item in self._known.get(name, ()))
         return scores[min(int(q * len(scores)), len(scores) - 1)] if scores else None

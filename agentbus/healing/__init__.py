@@ -1,9 +1,9 @@
-"""Reacts to faults: quarantine, restart, re-hosting, probation, return.
+"""Self-healing: respond to faults with quarantine, restarts, re-hosting and probation.
 
-* host it: `Healer`, `HealingConfig`; it is a `StandingView`
-* write rules: `Policy`, `on_fault`, `Known`, and the actions `Quarantine`, `Restart`, `Rehost`, `Shed`, `Probation`,
-  `Rejoin`
-* restart and re-host in your own way: `Effector`
+* Host a `Healer` on every node, and configure it with `HealingConfig`. A healer is a `StandingView`.
+* Write your own rules with `Policy`, `on_fault` and `Known`. The actions are `Quarantine`, `Restart`, `Rehost`, `Shed`,
+  `Probation` and `Rejoin`.
+* Implement `Effector` to restart and re-host agents in your own way.
 """
 
 from __future__ import annotations

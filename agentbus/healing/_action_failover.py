@@ -1,9 +1,12 @@
-"""Makes sure that an action happens once: one node carries it out, or the next one if no effect is seen. Pure.
+"""Choose the one node that performs an action, and fail over to the next node if the action has no effect.
 
-For each pair of fault and action every node computes the same order, by rendezvous hashing over the live nodes. The
-first acts at once; number k waits ``k * turn_s`` for an announcement. An announcement counts only from a node whose
-turn it is, was, or is next, so other nodes can't keep the first from acting. An announced restart must also be seen:
-the agent's lifetime must be over within ``restart_s``, else the next node asks again.
+For each fault and action, every node computes the same order of the live nodes by rendezvous hashing. The first node
+acts at once, and node number k waits ``k * turn_s`` for an announcement. An announcement counts only if its sender's
+turn has come or is next, so that other nodes cannot stop the first node from acting. An announced restart must also
+take effect. If the agent's epoch has not ended within ``restart_s``, the next node requests the restart again.
+
+This module does no I/O. Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates", IEEE/ACM ToN
+1998.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from ._model import Perform, Restart
 
 
 def rendezvous(key: str, nodes: Iterable[str]) -> list[str]:
-    """The nodes in the order of their scores for `key`, highest first: when one goes the others keep theirs."""
+    """Sort the nodes by their rendezvous hash for `key`. Removing a node does not change the order of the others."""
 
     def score(node: str) -> tuple[bytes, str]:
         return blake2b(f"{key}\0{node}".encode(), digest_size=8).digest(), node
@@ -26,7 +29,7 @@ def rendezvous(key: str, nodes: Iterable[str]) -> list[str]:
 
 
 def least_loaded(key: str, nodes: Iterable[str], load: Callable[[str], float | None]) -> list[str]:
-    """The nodes by load, least first; those whose load is unknown come last; ties in rendezvous order."""
+    """Sort the nodes by increasing load. Unknown loads come last, and ties keep the rendezvous order."""
     order = rendezvous(key, nodes)
     known = {node: load(node) for node in order}
     return sorted(order, key=lambda node: (known[node] is None, known[node] or 0.0))
@@ -45,7 +48,7 @@ class _Turn:
 
 
 class Turns:
-    """Actions that wait to be carried out, by this node or another.
+    """Tracks the actions that this node or another node still has to perform.
 
     Args:
         me: this node's name.
@@ -59,7 +62,7 @@ class Turns:
         self._early: dict[_Key, tuple[str, float]] = {}
 
     def open(self, perform: Perform, order: list[str], now: float) -> None:
-        """Adds an action for the first node of `order`, or else the next."""
+        """Schedule an action. The nodes in `order` take turns until one of them succeeds."""
         key = perform.trouble.id, perform.action.name
         if key in self._open or self._me not in order:
             return
@@ -72,7 +75,7 @@ class Turns:
             self.announced(*key, by, now)
 
     def announced(self, fault: str, action: str, by: str, now: float) -> None:
-        """Another node has announced the action."""
+        """Record that another node has announced the action."""
         key = fault, action
         turn = self._open.get(key)
         if turn is None:
@@ -83,7 +86,9 @@ class Turns:
             self._done(key, turn, now)
 
     def _waited_s(self, turn: _Turn, now: float) -> float:
-        """Seconds since the fault was heard, and one turn more, because others may have heard of it earlier."""
+        """Return the seconds since the fault arrived, plus one turn, because other nodes may have received it
+        earlier.
+        """
         return now - turn.perform.heard_s + self._config.turn_s
 
     def _done(self, key: _Key, turn: _Turn, now: float) -> None:
@@ -93,7 +98,7 @@ class Turns:
             del self._open[key]
 
     def due(self, now: float) -> list[Perform]:
-        """The actions that this node has to carry out now."""
+        """Return the actions that this node must perform now."""
         found: list[Perform] = []
         for key, turn in list(self._open.items()):
             if turn.due_s > now:
@@ -107,7 +112,7 @@ class Turns:
         return found
 
     def performed(self, perform: Perform, ok: bool, now: float) -> None:
-        """The effector has finished. A failed action is tried again after a turn."""
+        """Record the effector's result. A failed action is retried after one turn."""
         key = perform.trouble.id, perform.action.name
         turn = self._open.get(key)
         if turn is None:
@@ -118,7 +123,7 @@ class Turns:
             turn.due_s = now + self._config.turn_s
 
     def over(self, node: str, epoch: int) -> list[Perform]:
-        """An agent's lifetime is over, so it needs no restart. Returns the actions that this node had requested."""
+        """Cancel the restarts for an epoch that has ended. Return those that this node had already requested."""
         found: list[Perform] = []
         for key, turn in list(self._open.items()):
             life = turn.perform.trouble.life
@@ -129,5 +134,5 @@ class Turns:
         return found
 
     def next_deadline(self) -> float | None:
-        """When `due` returns something next; None if nothing waits."""
+        """Return the time at which the next action is due, or None."""
         return min((turn.due_s for turn in self._open.values()), default=None)

@@ -1,4 +1,4 @@
-"""Healing's messages: values to protobuf and back. The events and requests stand here for its service."""
+"""Convert healing values to and from protobuf messages, and re-export the message types for the service."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ __all__ = [
 ]
 
 MAX_TEXT = 1000
-"""Characters of a text that are sent on."""
+"""The maximum number of characters of a string that are forwarded."""
 MAX_WITNESSES = 64
 
 _TO_WIRE = {
@@ -52,7 +52,7 @@ _FROM_WIRE = {kind: standing for standing, kind in _TO_WIRE.items()}
 
 
 def from_fault(fault: Fault) -> Trouble:
-    """Of the core's event."""
+    """Convert a `Fault` event to a `Trouble`."""
     return Trouble(
         kind=fault.kind,
         life=Life(fault.agent, fault.node, fault.epoch),
@@ -64,7 +64,7 @@ def from_fault(fault: Fault) -> Trouble:
 
 
 def to_action(record: Record, by: str, by_epoch: int) -> HealingAction:
-    """As an event."""
+    """Encode a log record as an event."""
     trouble, life = record.trouble, record.trouble.life
     return HealingAction(
         fault=trouble.id,
@@ -85,7 +85,7 @@ def to_action(record: Record, by: str, by_epoch: int) -> HealingAction:
 
 
 def to_belief(belief: Belief, now: float) -> AgentStanding:
-    """As a part of a message. Times are sent as remaining seconds, because clocks differ."""
+    """Encode a standing. Times are sent as remaining seconds, because the clocks of nodes differ."""
     return AgentStanding(
         agent=belief.life.agent,
         node=belief.life.node,
@@ -99,8 +99,7 @@ def to_belief(belief: Belief, now: float) -> AgentStanding:
 
 
 def from_belief(told: AgentStanding, now: float, longest_s: float) -> Belief | None:
-    """Of a part of a message; None for a standing that this version does not know. A probation is cut to the
-    longest."""
+    """Decode a standing, or return None if this version does not know it. A probation is capped at `longest_s`."""
     standing = _FROM_WIRE.get(told.standing)
     if standing is None or standing is Standing.TRUSTED:
         return None
@@ -118,7 +117,7 @@ def from_belief(told: AgentStanding, now: float, longest_s: float) -> Belief | N
 
 
 def to_restart(perform: Perform, by: str, by_epoch: int) -> RestartRequest:
-    """As an event to the accused's node."""
+    """Build the restart request for the accused agent's node."""
     trouble, life = perform.trouble, perform.trouble.life
     return RestartRequest(
         fault=trouble.id,
@@ -134,7 +133,7 @@ def to_restart(perform: Perform, by: str, by_epoch: int) -> RestartRequest:
 
 
 def from_restart(request: RestartRequest) -> Trouble:
-    """The fault that caused the request."""
+    """Return the fault that caused the request."""
     return Trouble(
         kind=request.kind,
         life=Life(request.agent, request.node, request.epoch),
@@ -144,7 +143,7 @@ def from_restart(request: RestartRequest) -> Trouble:
 
 
 def to_rehost(perform: Perform, by: str, by_epoch: int) -> RehostRequest:
-    """As an event to the node that takes over."""
+    """Build the request for the node that takes over."""
     life = perform.trouble.life
     return RehostRequest(
         fault=perform.trouble.id,

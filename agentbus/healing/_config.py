@@ -1,4 +1,4 @@
-"""The settings of healing, each with its formula."""
+"""The settings of self-healing."""
 
 from __future__ import annotations
 
@@ -12,32 +12,32 @@ from ..errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealingConfig:
-    """How carefully a fleet heals itself. Seconds are of the event loop's clock.
+    """The limits and timing of self-healing. Times are in seconds of the event loop's clock.
 
     Attributes:
-        faulty: f, the number of nodes that may lie at the same time. A report counts if f + 1 nodes agree, as one of
-            them is honest. At most f nodes are taken out at once.
-        max_share: of n live nodes at most ``floor(max_share * n)`` are taken out (quarantined or restarting) at once;
-            with `faulty` the limit is ``min(f, floor(max_share * n))``. A third is what Byzantine quorums bear.
-        probation_s: the first probation. The n-th within `window_s` is
-            ``min(probation_max_s, probation_s * 2 ** (n - 1))``: longer each time for an agent that flaps.
+        faulty: f, the number of nodes that may lie at the same time. A report counts if f + 1 nodes agree, because one
+            of them is honest. At most f nodes are taken out of service at once.
+        max_share: the largest share of the n live nodes that may be quarantined or restarting at once. Together with
+            `faulty`, the limit is ``min(f, floor(max_share * n))``. Byzantine quorums tolerate one third.
+        probation_s: the length of the first probation. The n-th probation within `window_s` lasts
+            ``min(probation_max_s, probation_s * 2 ** (n - 1))``, so it grows for an agent that keeps failing.
         probation_max_s: the longest probation.
-        probation_weight: the share of work during a probation, 0 to 1.
+        probation_weight: the share of work that an agent gets during probation, from 0 to 1.
         window_s: how long a fault is remembered against the same agent of the same node.
-        escalate_after: faults within the window after which the default policy restarts an agent.
-        repeat_s: seconds in which a repeated fault, of the same kind and agent, is ignored.
-        per_agent, per_kind, per_fleet: restarts, quarantines and re-hostings within `limit_s` for one agent of one
-            node, for one kind of fault, and for all.
+        escalate_after: the number of faults within `window_s` after which the default policy restarts an agent.
+        repeat_s: the time during which a repeated fault of the same kind and agent is ignored.
+        per_agent, per_kind, per_fleet: the maximum number of restarts, quarantines and re-hostings within `limit_s` for
+            one agent, for one kind of fault, and in total.
         limit_s: the window of those limits.
-        defer_s: how long a plan that a limit stopped is kept, to be tried again once a second.
-        turn_s: seconds that the k-th in the rendezvous order waits for an announcement before it acts: ``k * turn_s``.
-            Above the time that events need to be heard by everybody.
-        restart_s: seconds within which the old lifetime must be over after an announced restart; then the next node in
-            the order asks again. Above the time that a process needs to stop.
-        attempts: how often a node asks for the same restart.
-        effect_s: seconds that the effector or a callback may take.
+        defer_s: how long a plan that hit a limit is retried, once per second.
+        turn_s: the failover delay. The k-th node in the rendezvous order waits ``k * turn_s`` for an announcement
+            before it acts. It must exceed the time that an event needs to reach all nodes.
+        restart_s: the time within which an announced restart must end the old epoch. After it, the next node requests
+            the restart again. It must exceed the time that a process needs to stop.
+        attempts: how many times a node requests the same restart.
+        effect_s: the time limit for the effector and for callbacks.
         pull_s: seconds between two requests to another node for its standings.
-        dry_run: plan and log, and change nothing.
+        dry_run: whether to only plan and log, without changing anything.
     """
 
     faulty: int = 3
@@ -75,30 +75,30 @@ class HealingConfig:
                 raise ConfigurationError(f"HealingConfig: {name}={getattr(self, name)!r}: use a share, 0 to 1")
 
     def voices(self) -> int:
-        """How many nodes must agree: f + 1."""
+        """Return the number of nodes that must agree, which is f + 1."""
         return self.faulty + 1
 
     def may_be_out(self, fleet: int) -> int:
-        """How many of `fleet` live nodes may be taken out at once."""
+        """Return how many of `fleet` live nodes may be out of service at once."""
         return min(self.faulty, int(self.max_share * fleet + 1e-9))
 
     def probation_for(self, faults: int) -> float:
-        """Seconds of probation after so many faults within the window."""
+        """Return the seconds of probation after this many faults within the window."""
         return backoff_s(max(faults, 1) - 1, self.probation_s, self.probation_max_s)
 
     @classmethod
     def local(cls, *, faulty: int = 3) -> HealingConfig:
-        """One machine: processes hear one another within milliseconds, and restart within seconds."""
+        """Return settings for one machine, where messages take milliseconds and restarts take seconds."""
         return cls(faulty=faulty, turn_s=0.5, restart_s=5.0, probation_s=5.0, pull_s=2.0)
 
     @classmethod
     def lan(cls, *, faulty: int = 3) -> HealingConfig:
-        """One data centre: the defaults."""
+        """Return settings for one data centre. These are the defaults."""
         return cls(faulty=faulty)
 
     @classmethod
     def wan(cls, *, faulty: int = 3) -> HealingConfig:
-        """Several continents: messages need up to a second, so all times are longer."""
+        """Return settings for several continents, where messages take up to a second."""
         return cls(faulty=faulty, turn_s=3.0, restart_s=30.0, probation_s=30.0, repeat_s=10.0, pull_s=10.0)
 
 

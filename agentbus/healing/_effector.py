@@ -1,5 +1,4 @@
-"""How healing restarts and re-hosts: a Protocol that an application may implement, and callbacks for the default
-way."""
+"""The interfaces through which an application restarts and re-hosts agents: `Effector` and two callbacks."""
 
 from __future__ import annotations
 
@@ -7,23 +6,27 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 OnRestart = Callable[[str, str], Awaitable[None] | None]
-"""``on_restart(agent, reason)``, called on the accused agent's own node. End this process, for example, so that its
-supervisor starts it again. The agent is empty for the whole node. The restart must give a new epoch, as a new `Node`
-has."""
+"""``on_restart(agent, reason)`` is called on the accused agent's own node.
+
+It can, for example, end the process so that a supervisor starts it again. `agent` is empty for the whole node. The
+restart must produce a new epoch, as a new `Node` does.
+"""
 
 OnRehost = Callable[[str, str, str], Awaitable[None] | None]
-"""``on_rehost(agent, node, reason)``, called on the node that takes over: host the agent of `node` here."""
+"""``on_rehost(agent, node, reason)`` is called on the node that takes over. It should host the agent of `node`."""
 
 
 class Effector(Protocol):
-    """Restarts and re-hosts agents. Best effort, each call within `HealingConfig.effect_s`. After an exception it is
-    called again later."""
+    """Restarts and re-hosts agents.
+
+    Each call is best effort, and must finish within `HealingConfig.effect_s`. A call that raises an exception is
+    retried later.
+    """
 
     async def restart(self, agent: str, node: str, epoch: int, reason: str) -> None:
-        """Restarts the agent (empty: the whole node), which runs in the lifetime `epoch`. Called again if that lifetime
-        goes on."""
+        """Restart the agent, or the whole node if `agent` is empty. The call is repeated if `epoch` does not end."""
         ...
 
     async def rehost(self, agent: str, node: str, epoch: int, target: str, reason: str) -> None:
-        """Lets `target` take over the agent's work. Do nothing if work moves by itself."""
+        """Move the agent's work to the node `target`. Do nothing if the work moves automatically."""
         ...

@@ -1,6 +1,6 @@
-"""The K of MAPE-K: one node's knowledge of the others' faults and standings. Pure.
+"""One node's knowledge of faults and standings, which is the K in MAPE-K. This module does no I/O.
 
-Invariants: a quarantine ends with its epoch, never before; everything is bounded, the oldest is forgotten first.
+A quarantine ends only with its epoch. All collections are bounded, and forget their oldest entries first.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from ._config import HealingConfig
 from ._model import Belief, Life, Trouble
 
 MAX_LIVES = 4096
-"""Standings that are remembered."""
+"""The maximum number of remembered standings."""
 MAX_FAULTS = 64
-"""Faults remembered of one agent of one node."""
+"""The maximum number of remembered faults per agent and node."""
 MAX_AGENTS = 4096
 
 _RANK = {Standing.TRUSTED: 0, Standing.PROBATION: 1, Standing.QUARANTINED: 2}
@@ -23,11 +23,7 @@ _Key = tuple[str, int]
 
 
 class Knowledge:
-    """The knowledge of one node.
-
-    Args:
-        config: the settings.
-    """
+    """The live nodes, recent faults and standings that one node knows."""
 
     def __init__(self, config: HealingConfig) -> None:
         self.config = config
@@ -37,10 +33,10 @@ class Knowledge:
         self._beliefs: dict[_Key, Belief] = {}
         self._faults: dict[tuple[str, str], deque[tuple[float, str]]] = {}
 
-    # -- living nodes ----------------------------------------------------------------------------------------------
+    # -- live nodes ------------------------------------------------------------------------------------------------
 
     def arrived(self, node: str, epoch: int) -> bool:
-        """Notes that a node is alive; returns whether that is news. Its former lifetimes are over."""
+        """Record that a node is alive, which ends its earlier epochs. Return whether this is new information."""
         if self.alive.get(node) == epoch or epoch < self.epochs.get(node, 0):
             return False
         self.alive[node] = self.epochs[node] = epoch
@@ -51,7 +47,7 @@ class Knowledge:
         return True
 
     def gone(self, node: str, epoch: int, now: float) -> bool:
-        """Notes that a node seems to be gone; returns whether that is news."""
+        """Record that a node appears to be gone. Return whether this is new information."""
         if self.alive.get(node) != epoch:
             return False
         del self.alive[node]
@@ -66,18 +62,21 @@ class Knowledge:
         return True
 
     def back(self, node: str) -> int:
-        """A node that was gone is there again; returns how many went within `restart_s` of it, itself among them; 0
-        when it was not gone."""
+        """Record that a lost node is back.
+
+        Returns the number of nodes, including this one, that were lost within `restart_s` of it, or 0 if it was not
+        lost.
+        """
         return self._lost.pop(node, (0.0, 0))[1]
 
     def is_over(self, life: Life) -> bool:
-        """Whether that node has started again since."""
+        """Return whether the node has restarted since that epoch."""
         return life.epoch < self.epochs.get(life.node, 0)
 
     # -- faults ----------------------------------------------------------------------------------------------------
 
     def remember(self, kind: str, life: Life, now: float) -> None:
-        """Counts a fault against an agent of a node, over its restarts."""
+        """Count a fault against an agent of a node. The count survives restarts."""
         kept = self._faults.pop((life.agent, life.node), None) or deque(maxlen=MAX_FAULTS)
         kept.append((now, kind))
         self._faults[life.agent, life.node] = kept
@@ -85,7 +84,7 @@ class Knowledge:
             del self._faults[next(iter(self._faults))]
 
     def forget(self, kind: str, life: Life) -> None:
-        """Removes the last fault of an agent of a node, if it is of that kind, as it was not the agent's own."""
+        """Remove the agent's latest fault if it has this kind, because the agent was not responsible for it."""
         faults = self._faults.get((life.agent, life.node))
         if faults and faults[-1][1] == kind:
             faults.pop()
@@ -93,14 +92,16 @@ class Knowledge:
                 del self._faults[life.agent, life.node]
 
     def count(self, life: Life, now: float, kind: str | None = None) -> int:
-        """How many faults that agent of that node had within the window, over its restarts; of one kind, or of all."""
+        """Return the number of the agent's faults within the window, across restarts, optionally of one kind."""
         since = now - self.config.window_s
         faults = self._faults.get((life.agent, life.node), ())
         return sum(1 for at, what in faults if at >= since and kind in (None, what))
 
     def suspects_of(self, node: str, now: float) -> list[tuple[str, str, int]]:
-        """Agents of that node with faults within the window: the name (empty: the whole node), the kind of the last
-        fault, and how many there were."""
+        """Return the name, latest fault kind and fault count of each recently faulty agent on the node.
+
+        An empty name stands for the whole node.
+        """
         found = (
             (agent, faults[-1][1], self.count(Life(agent, node, 0), now))
             for (agent, where), faults in self._faults.items()
@@ -111,7 +112,7 @@ class Knowledge:
     # -- standing --------------------------------------------------------------------------------------------------
 
     def believe(self, belief: Belief) -> bool:
-        """Takes over a standing; returns whether that changed anything. A quarantine stays."""
+        """Store a standing, and return whether anything changed. A quarantine is never replaced."""
         key = belief.life.peer.name, belief.life.epoch
         known = self._beliefs.get(key)
         if known is not None and (known.standing is Standing.QUARANTINED or known == belief):
@@ -124,16 +125,16 @@ class Knowledge:
         return known is not None or key in self._beliefs
 
     def _forget(self) -> None:
-        """The standing to forget: the oldest of a lifetime that is over, or else the oldest."""
+        """Forget the oldest standing of an ended epoch, or else the oldest standing."""
         over = (key for key, belief in self._beliefs.items() if self.is_over(belief.life))
         del self._beliefs[next(over, next(iter(self._beliefs)))]
 
     def belief(self, life: Life) -> Belief | None:
-        """The standing of the agent alone, without that of its node."""
+        """Return the agent's own standing, ignoring the standing of its node."""
         return self._beliefs.get((life.agent, life.epoch))
 
     def beliefs(self) -> Iterator[Belief]:
-        """All standings other than full trust."""
+        """Iterate over all standings other than full trust."""
         return iter(tuple(self._beliefs.values()))
 
     def _of(self, peer: PeerId) -> list[Belief]:
@@ -141,11 +142,13 @@ class Knowledge:
         return [belief for belief in found if belief is not None]
 
     def standing(self, peer: PeerId) -> Standing:
-        """An agent's standing: the worse of its own and its node's."""
+        """Return the worse of the agent's own standing and its node's standing."""
         return max((belief.standing for belief in self._of(peer)), key=_RANK.__getitem__, default=Standing.TRUSTED)
 
     def weight(self, peer: PeerId) -> float:
-        """The share of work to give it: 0 in quarantine, less on probation and while it sheds, else 1."""
+        """Return the agent's share of work. It is 0 in quarantine, reduced by probation and shedding, and
+        otherwise 1.
+        """
         weight = 1.0
         for belief in self._of(peer):
             if belief.standing is Standing.QUARANTINED:
@@ -155,7 +158,7 @@ class Knowledge:
         return weight
 
     def quarantined_nodes(self) -> set[str]:
-        """Live nodes with an agent in quarantine."""
+        """Return the live nodes that have an agent in quarantine."""
         return {
             belief.life.node
             for belief in self._beliefs.values()
@@ -164,10 +167,10 @@ class Knowledge:
 
 
 class Known:
-    """The knowledge at the time of one fault, read-only, for rules.
+    """A read-only view of the node's knowledge at the time of a fault. Rules receive it as an argument.
 
     Attributes:
-        now: seconds, on the event loop's clock.
+        now: the current time, in seconds of the event loop's clock.
         config: the settings.
         me: this node's name.
     """
@@ -188,14 +191,14 @@ class Known:
 
     @property
     def is_alive(self) -> bool:
-        """Whether the accused's node is believed alive."""
+        """Whether the accused agent's node is considered alive."""
         return self._fault.life.node in self._knowledge.alive
 
     def count(self, kind: str | None = None) -> int:
-        """Faults of the accused within the window, this one included; of one kind, or of all."""
+        """Return the number of the accused agent's faults within the window, including this one, optionally by kind."""
         this = 1 if kind in (None, self._fault.kind) else 0
         return self._knowledge.count(self._fault.life, self.now, kind) + this
 
     def standing(self, peer: PeerId | None = None) -> Standing:
-        """The standing of an agent, by default of the accused."""
+        """Return the standing of an agent. The default is the accused agent."""
         return self._knowledge.standing(peer or self._fault.life.peer)

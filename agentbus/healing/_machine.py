@@ -1,21 +1,21 @@
-"""The control loop of one node: monitor, analyse, plan, execute, over its knowledge. Pure.
+"""One node's healing control loop: monitor, analyse, plan and execute over shared knowledge (MAPE-K).
 
-Every node runs it for itself, over equal knowledge, without a central server. Each node carries out quarantine,
-probation and shedding here. One node carries out a restart or a re-hosting (`turns`).
+There is no central server. Every node runs this state machine on the same knowledge, and applies quarantine, probation
+and shedding locally. Only one node performs a restart or a re-hosting (see `_action_failover`).
 
-The way of a fault:
+A fault goes through these steps:
 
-1. `_trouble` leaves out repetitions, and asks the policy for a plan.
-2. `_execute` takes the plan's actions one after the other. If a limit refuses one, it and the rest wait (`_deferred`),
-   and are tried again each `RETRY_S` seconds.
-3. The node tells others of its own decisions. Others follow if enough nodes say the same (`_told`).
-4. When the agent is back, it is on probation first (`_arrived`). Without a further fault it is trusted again
-   (`_trusted`).
+* `_trouble` drops repetitions, and asks the policy for a plan.
+* `_execute` applies the plan's actions in order. If an action hits a limit, the rest of the plan waits in `_deferred`,
+  and is retried every `RETRY_S` seconds.
+* The node reports its decisions. Other nodes adopt a decision if enough nodes agree (`_told`).
+* An agent that comes back starts on probation (`_arrived`). If it has no further fault, it is trusted again
+  (`_trusted`).
 
-Invariants: a quarantine lasts for the lifetime of the agent's node; at most ``may_be_out(n)`` of n nodes are taken out
-at once; in a dry run only the log changes.
+A quarantine lasts for the epoch of the agent's node. At most ``may_be_out(n)`` of n nodes are out of service at once. A
+dry run changes only the log.
 
-Source: Kephart and Chess, The vision of autonomic computing, IEEE Computer 2003 (MAPE-K).
+Source: Kephart and Chess, "The vision of autonomic computing", IEEE Computer 2003.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ REQUESTED = "requested"
 """The outcome of a restart or a re-hosting that was requested."""
 MAX_REMEMBERED = 4096
 RETRY_S = 1.0
-"""Seconds after which a plan that a limit stopped is tried again."""
+"""Seconds until a plan that hit a limit is retried."""
 
 Step = tuple[str, Action]
 
@@ -84,7 +84,7 @@ class HealingMachine:
         me: this node's name.
         policy: the rules.
         knowledge: the node's knowledge, shared with the service.
-        load: how much a node has to do; None: not known.
+        load: returns the load of a node, or None if it is unknown.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class HealingMachine:
         self._restarting: dict[str, tuple[int, float]] = {}
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Takes an event; returns what to do."""
+        """Process an event, and return the effects."""
         match event:
             case Trouble():
                 effects = self._over(event) if event.recovered else self._trouble(event, now)
@@ -128,7 +128,7 @@ class HealingMachine:
         return effects
 
     def next_deadline(self) -> float | None:
-        """When a `Tick` has something to do, or None."""
+        """Return the time at which the next `Tick` is needed, or None."""
         times = [one.next_s for one in self._deferred.values()]
         times.extend(belief.until_s for belief in self.knowledge.beliefs() if belief.until_s is not None)
         times.extend(until for _, until in self._restarting.values())
@@ -136,7 +136,7 @@ class HealingMachine:
         return min([*times, due] if due is not None else times, default=None)
 
     def preview(self, trouble: Trouble, now: float) -> list[Record]:
-        """What would be done about a fault, and by which nodes. Changes nothing."""
+        """Return the actions that a fault would cause, and the nodes that would perform them. Nothing changes."""
         records: list[Record] = []
         out = self._out()
         for rule, action in self._plan(trouble, now):
@@ -153,7 +153,7 @@ class HealingMachine:
         return records or [nothing(trouble, "no rule asks for anything")]
 
     def agrees(self, life: Life, now: float) -> bool:
-        """Whether this node itself knows of a fault of that agent, or of its node."""
+        """Return whether this node itself knows of a fault of that agent or its node."""
         lives = (life, replace(life, agent=""))
         return any(self.knowledge.belief(one) or self.knowledge.count(one, now) for one in lives)
 
@@ -173,21 +173,23 @@ class HealingMachine:
             del self._heard[next(iter(self._heard))]
         try:
             steps = self._plan(trouble, now)
-        except Exception as error:  # a rule of the user's: what it raises must not stop healing
+        except Exception as error:  # An error in a user's rule must not stop healing.
             steps = None
             broken = f"rule failed: {type(error).__name__}: {error}"
         else:
             broken = "no rule asks for anything"
-        if not requested:  # a death that was asked for is not held against anybody
+        if not requested:  # A requested shutdown does not count as a fault.
             self.knowledge.remember(trouble.kind, life, now)
         if not steps:
             return [Log(record=nothing(trouble, broken))]
         return self._execute(trouble, steps, now, now)
 
     def _is_known(self, trouble: Trouble, now: float) -> bool:
-        """Whether a fault needs no new plan: it is a repetition, or this node has quarantined the agent already for a
-        fault that it knew itself. If others only told it of the quarantine, it has not planned the other actions
-        yet."""
+        """Return whether a fault needs no new plan.
+
+        That is the case for a repetition, and for an agent that this node has quarantined for a fault that it received
+        itself. If the node only adopted the quarantine from other nodes, it has not yet planned the remaining actions.
+        """
         life = trouble.life
         if now - self._heard.get(trouble.id, -1e18) < self.config.repeat_s:
             return True
@@ -197,17 +199,17 @@ class HealingMachine:
         return any(heard.endswith(f"/{life}") for heard in self._heard)
 
     def _condemn(self, trouble: Trouble, now: float) -> list[Effect]:
-        """A fault of an agent that is gone. Its earlier work still exists, so a quarantine refuses that from now on."""
+        """Handle a fault of an agent that is gone. Its earlier work still exists, so a quarantine rejects that work."""
         try:
             refused = any(isinstance(action, Quarantine) for _, action in self._plan(trouble, now))
-        except Exception:  # a rule of the user's
+        except Exception:  # A user's rule failed.
             refused = False
         if trouble.kind == FAILED or not refused or self.config.dry_run:
             return []
         return self._act(trouble, "over", Quarantine(), now, now)
 
     def _over(self, trouble: Trouble) -> list[Effect]:
-        """The fault is over: the agent gets its full share of work again. Probation and quarantine go on."""
+        """Restore the agent's full share of work after it has recovered. Probation and quarantine continue."""
         belief = self.knowledge.belief(trouble.life)
         if belief is None or not belief.shed or belief.kind != trouble.kind or self.config.dry_run:
             return []
@@ -237,7 +239,7 @@ class HealingMachine:
         return effects
 
     def _refusal(self, trouble: Trouble, action: Action, out: set[str], now: float) -> str:
-        """Why the action may not be taken now; empty if it may."""
+        """Return why the action is not allowed now, or an empty string if it is allowed."""
         if action.takes_out and trouble.life.node not in out:
             fleet = len(self.knowledge.alive.keys() | out)
             may = self.config.may_be_out(fleet)
@@ -266,7 +268,7 @@ class HealingMachine:
         return [Log(record=record), Tell(belief=belief)]
 
     def _after(self, trouble: Trouble, action: Action, now: float) -> Belief:
-        """The accused's standing after an action that each node takes for itself."""
+        """Return the accused agent's standing after an action that every node applies locally."""
         old = self.knowledge.belief(trouble.life) or Belief(
             life=trouble.life, standing=Standing.TRUSTED, kind=trouble.kind
         )
@@ -288,7 +290,7 @@ class HealingMachine:
                 return old
 
     def _out(self) -> set[str]:
-        """The nodes that are out now: live ones in quarantine, and those that were asked to restart."""
+        """Return the nodes that are out of service because they are quarantined or were asked to restart."""
         return self.knowledge.quarantined_nodes() | set(self._restarting)
 
     def _order(self, trouble: Trouble, action: Action) -> list[str]:
@@ -303,7 +305,7 @@ class HealingMachine:
         order = least_loaded(key, able, self._load) if action.by == "load" else rendezvous(key, able)
         return order[0] if order else ""
 
-    # -- what follows ----------------------------------------------------------------------------------------------
+    # -- later events ----------------------------------------------------------------------------------------------
 
     def _performed(self, event: Performed, now: float) -> list[Effect]:
         perform = event.perform
@@ -324,20 +326,20 @@ class HealingMachine:
         return self._ended(event.node, event.epoch, "its node is gone or has restarted", now)
 
     def _ended(self, node: str, epoch: int, outcome: str, now: float) -> list[Effect]:
-        """An agent is gone: the restart that this node had requested has happened."""
+        """Log that the restarts which this node requested for that epoch have taken effect."""
         return [
             Log(record=record_of(one.trouble, one.action, one.rule, outcome, latency_s=now - one.heard_s))
             for one in self._turns.over(node, epoch)
         ]
 
     def _arrived(self, event: Arrived, now: float) -> list[Effect]:
-        """A node is alive, perhaps after a restart: its agents with faults are on probation first."""
+        """Handle a node that is alive, possibly after a restart. Its recently faulty agents start on probation."""
         before = self.knowledge.epochs.get(event.node)
         if not self.knowledge.arrived(event.node, event.epoch):
             return []
         gone = self.knowledge.back(event.node)
         if before == event.epoch and gone > self.config.may_be_out(len(self.knowledge.epochs)):
-            # More than may be at fault were gone at once, and it is the same life: this node was cut off, or they were.
+            # Too many nodes vanished at once, and the epoch is unchanged. This was a partition, and not a fault.
             self.knowledge.forget(FAILED, Life("", event.node, event.epoch))
         effects = self._ended(event.node, event.epoch - 1, "it has restarted", now)
         if self._restarting.get(event.node, (event.epoch, 0.0))[0] < event.epoch:
@@ -353,7 +355,7 @@ class HealingMachine:
         return effects
 
     def _still_refused(self, event: Arrived, now: float) -> list[Effect]:
-        """A quarantined node had seemed to be gone, and is back without a restart: it has to restart after all."""
+        """Plan again for a quarantined node that seemed to be gone, but has come back without a restart."""
         effects: list[Effect] = []
         for belief in self.knowledge.beliefs():
             refused = belief.standing is Standing.QUARANTINED and belief.life.epoch == event.epoch
@@ -365,20 +367,21 @@ class HealingMachine:
     def _told(self, event: Told, now: float) -> list[Effect]:
         belief, life = event.belief, event.belief.life
         over, refused = self.knowledge.is_over(life), belief.standing is Standing.QUARANTINED
-        # Step 1: does the speaker count? Not the accused's own node, nor one that is gone or in quarantine itself.
+        # Step 1: ignore reports from the accused agent's own node, and from nodes that are gone or quarantined.
         if self.config.dry_run or event.by in {life.node, self.me} or (over and not refused):
             return []
         if event.by not in self.knowledge.alive or event.by in self.knowledge.quarantined_nodes():
             return []
-        # Step 2: have enough nodes said so? A single one may lie.
+        # Step 2: wait until enough nodes agree, because a single node may lie.
         witnesses = self._voices.hear(belief, event.by, now)
         known = self.knowledge.belief(life)
         if len(witnesses) < self.config.voices() or not self._voices.adds(belief, known):
             return []
-        # Step 3: follow them, within this node's own limits.
+        # Step 3: adopt the standing, within this node's own limits.
         trouble = Trouble(kind=belief.kind, life=life, reason=belief.reason, witnesses=witnesses)
         action: Action = Quarantine() if refused else Probation()
-        refusal = "" if over else self._refusal(trouble, action, self._out(), now)  # the dead harm nobody's quorum
+        # An ended epoch cannot reduce a quorum.
+        refusal = "" if over else self._refusal(trouble, action, self._out(), now)
         if refusal or not self.knowledge.believe(belief):
             return []
         if action.takes_out and not over:
@@ -408,7 +411,7 @@ class HealingMachine:
         return effects
 
     def _trusted(self, belief: Belief, now: float) -> list[Effect]:
-        """Ends probations without further faults."""
+        """End a probation that has passed without a further fault."""
         self.knowledge.believe(replace(belief, standing=Standing.TRUSTED, until_s=None, shed=0.0))
         self._voices.settle(belief)
         trouble = Trouble(kind=belief.kind, life=belief.life, reason=belief.reason)

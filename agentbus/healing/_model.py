@@ -1,4 +1,4 @@
-"""Faults, actions, standings and log records: frozen values."""
+"""Immutable values for faults, actions, standings and log records."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Life:
     """An agent of a node, in one lifetime of that node.
 
     Attributes:
-        agent: its name; empty for all agents of the node.
+        agent: the agent's name, or an empty string for all agents of the node.
         node: the node's name.
         epoch: the node's epoch, unique in the fleet.
     """
@@ -24,7 +24,7 @@ class Life:
 
     @property
     def peer(self) -> PeerId:
-        """The agent as other packages name it."""
+        """The agent's `PeerId`."""
         return PeerId(self.agent, self.epoch)
 
     def __str__(self) -> str:
@@ -33,14 +33,14 @@ class Life:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trouble:
-    """A fault as it is heard (`agentbus.faults.Fault`).
+    """A fault, as a rule receives it. It is derived from an `agentbus.faults.Fault` event.
 
     Attributes:
         kind: the kind of fault, such as "lying".
         life: the agent, in one lifetime of its node.
-        reason: for people.
-        witnesses: the nodes that have each found it out by themselves.
-        score: how bad, 0 to 1.
+        reason: a human-readable explanation.
+        witnesses: the nodes that confirmed the fault independently.
+        score: the severity, from 0 to 1.
         recovered: whether the fault is over.
     """
 
@@ -53,7 +53,7 @@ class Trouble:
 
     @property
     def id(self) -> str:
-        """A key for the fault, the same on every node."""
+        """A key that identifies the fault on every node."""
         return f"{self.kind}/{self.life}"
 
 
@@ -62,21 +62,21 @@ class Action:
     """An action that a rule returns. It applies to the accused agent.
 
     Attributes:
-        reason: why, for people; added to what the fault says.
+        reason: a human-readable explanation, which is appended to the fault's reason.
     """
 
     name: ClassVar[str] = ""
     once: ClassVar[bool] = False
-    """Whether one node carries it out for all."""
+    """Whether a single node performs the action for the whole fleet."""
     takes_out: ClassVar[bool] = False
-    """Whether the fleet lacks a node while the action lasts."""
+    """Whether the action takes a node out of service."""
 
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quarantine(Action):
-    """Ignore the agent's votes, messages and work until its node restarts. Each node does it for itself."""
+    """Ignore the agent's votes, messages and work until its node restarts. Every node applies this locally."""
 
     name = "quarantine"
     takes_out = True
@@ -84,7 +84,7 @@ class Quarantine(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Restart(Action):
-    """Restart the agent, through the `Effector`. One node does it for all."""
+    """Restart the agent through the `Effector`. A single node performs this action."""
 
     name = "restart"
     once = True
@@ -93,10 +93,11 @@ class Restart(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rehost(Action):
-    """Choose a node that takes over, through the `Effector`. One node does it for all.
+    """Move the agent's work to another node through the `Effector`. A single node performs this action.
 
     Attributes:
-        by: ``"hash"``: rendezvous hashing, the same choice on every node; ``"load"``: the node with the least load.
+        by: how the new node is chosen. ``"hash"`` uses rendezvous hashing, which gives the same choice on every node.
+            ``"load"`` chooses the node with the least load.
     """
 
     name = "rehost"
@@ -107,10 +108,10 @@ class Rehost(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shed(Action):
-    """Give the agent less work until the fault is over. Each node does it for itself.
+    """Give the agent less work until the fault is over. Every node applies this locally.
 
     Attributes:
-        share: above 0, at most 1.
+        share: the share of work to take away, above 0 and at most 1.
     """
 
     name = "shed"
@@ -120,10 +121,10 @@ class Shed(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Probation(Action):
-    """Trust the agent less for a time. Each node does it for itself.
+    """Trust the agent less for some time. Every node applies this locally.
 
     Attributes:
-        for_s: seconds; None: as the config's formula says, longer with each fault.
+        for_s: the duration in seconds. With None, `HealingConfig` determines it, and it grows with each fault.
     """
 
     name = "probation"
@@ -133,22 +134,22 @@ class Probation(Action):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rejoin(Action):
-    """Trust the agent again, unless it is quarantined. Each node does it for itself."""
+    """Trust the agent again, unless it is quarantined. Every node applies this locally."""
 
     name = "rejoin"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """One step of healing, and its reason, as the log holds it.
+    """One entry of the healing log.
 
     Attributes:
         trouble: the fault that caused it.
         action: the action's name, or "none".
-        reason: why, for people.
+        reason: a human-readable explanation.
         rule: the rule's name.
-        outcome: the outcome, for people.
-        latency_s: seconds since the fault was heard.
+        outcome: a human-readable result.
+        latency_s: seconds since the fault was received.
         target: the node that takes over.
     """
 
@@ -167,12 +168,12 @@ class Belief:
 
     Attributes:
         life: the agent, in one lifetime of its node.
-        standing: how far.
+        standing: the level of trust.
         kind: the kind of the fault that caused it.
-        reason: for people.
-        until_s: when a probation ends, on the machine's clock; None: never.
-        shed: the share of its work that it is spared.
-        since_s: when the fault was heard.
+        reason: a human-readable explanation.
+        until_s: the end of the probation on the state machine's clock, or None if the standing does not expire.
+        shed: the share of work that is taken away from the agent.
+        since_s: the time at which the fault was received.
     """
 
     life: Life
@@ -184,7 +185,7 @@ class Belief:
     since_s: float = 0.0
 
 
-# -- what a machine is told ------------------------------------------------------------------------------------------
+# -- events ----------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -205,7 +206,7 @@ class Gone:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """Another node reports a standing. It was checked that `by` is alive, and has sent the report."""
+    """Another node reports a standing. The service has verified that `by` is alive and sent the report."""
 
     belief: Belief
     by: str
@@ -213,7 +214,7 @@ class Told:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Announced:
-    """Another node announces an action that is taken once. It was checked that `by` is alive, and has announced it."""
+    """Another node announces a restart or a re-hosting. The service has verified that `by` is alive and sent it."""
 
     fault: str
     action: str
@@ -236,12 +237,12 @@ class Tick:
 Event = Trouble | Arrived | Gone | Told | Announced | Performed | Tick
 
 
-# -- what a machine asks for -----------------------------------------------------------------------------------------
+# -- effects ---------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Perform:
-    """Through the effector: `Restart` or `Rehost`."""
+    """Perform a `Restart` or a `Rehost` through the effector."""
 
     trouble: Trouble
     action: Restart | Rehost
@@ -252,14 +253,14 @@ class Perform:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tell:
-    """Tell all nodes a standing."""
+    """Report a standing to all nodes."""
 
     belief: Belief
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Log:
-    """Write a step to the log, and tell others."""
+    """Write an entry to the healing log, and publish it."""
 
     record: Record
 
@@ -268,7 +269,7 @@ Effect = Perform | Tell | Log
 
 
 def outcome_of(belief: Belief, now: float) -> str:
-    """The outcome of an action that each node takes for itself."""
+    """Describe the outcome of an action that every node applies locally."""
     if belief.standing is Standing.QUARANTINED:
         return "refused from now on"
     left = f" for {belief.until_s - now:.3g} s" if belief.until_s is not None else ""
@@ -277,14 +278,14 @@ def outcome_of(belief: Belief, now: float) -> str:
 
 
 def why(trouble: Trouble, action: Action) -> str:
-    """The fault's reason, and the rule's."""
+    """Combine the reasons of the fault and the rule."""
     return "; ".join(part for part in (trouble.reason, action.reason) if part)
 
 
 def record_of(
     trouble: Trouble, action: Action, rule: str, outcome: str, *, target: str = "", latency_s: float = 0.0
 ) -> Record:
-    """A step about that fault."""
+    """Build the log record for an action."""
     return Record(
         trouble=trouble,
         action=action.name,
@@ -297,5 +298,5 @@ def record_of(
 
 
 def nothing(trouble: Trouble, outcome: str) -> Record:
-    """A step for a fault without actions."""
+    """Build the log record for a fault that leads to no action."""
     return Record(trouble=trouble, action="none", reason=trouble.reason, rule="", outcome=outcome)

@@ -1,8 +1,8 @@
-"""Rules: what to do about which kind of fault.
+"""Healing policies, whose rules map each kind of fault to actions.
 
-A rule is a method of a `Policy`, marked by `@on_fault`. It takes the fault and the node's knowledge, and returns
-actions. It must be quick, without I/O, clock or random numbers: each node runs it for itself, and equal knowledge must
-give equal plans.
+A rule is a method of a `Policy` that is marked with `@on_fault`. It receives the fault and the node's knowledge, and
+returns actions. A rule must be fast, and must not use I/O, the clock or random numbers. Every node runs the rule
+itself, so equal knowledge must produce equal plans.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from ._model import Action, Probation, Quarantine, Rehost, Restart, Shed, Troubl
 
 _MARK = "__agentbus_on_fault__"
 ANY = "*"
-"""The kind of a rule for faults that no other rule is for."""
+"""The fault kind of a fallback rule, which handles faults that no other rule covers."""
 MAX_ACTIONS = 16
-"""Actions that one rule may ask for."""
+"""The maximum number of actions that one rule may return."""
 
 P = TypeVar("P", bound="Policy")
 Rule = Callable[[P, Trouble, Known], Iterable[Action]]
 
 
 def on_fault(*kinds: str) -> Callable[[Rule[P]], Rule[P]]:
-    """Marks a rule: ``def name(self, fault, known)``, which returns actions, in their order.
+    """Mark a method ``def name(self, fault, known)`` as a rule. The method returns the actions in order.
 
     Args:
-        kinds: of faults (`agentbus.faults`, or words of your own); ``"*"`` for those that no other rule is for.
+        kinds: the kinds of fault, from `agentbus.faults` or your own. ``"*"`` matches faults that no other rule covers.
 
     Raises:
-        DefinitionError: the rule can't work; the text says what to write instead.
+        DefinitionError: the rule is invalid. The message explains how to fix it.
     """
     for kind in cast("tuple[object, ...]", kinds):
         if not isinstance(kind, str) or not kind.strip():
@@ -67,9 +67,9 @@ def _check_rule(function: Any) -> None:
 
 
 class Policy:
-    """The rules for faults, here the default ones. Subclass it, and mark methods with `@on_fault`.
+    """The default rules for faults. To change them, subclass `Policy` and mark methods with `@on_fault`.
 
-    A rule of a subclass takes the place of those of its bases for the same kinds.
+    A rule in a subclass replaces the inherited rules for the same kinds of fault.
 
     Attributes:
         rules: the name of the method for each kind.
@@ -82,10 +82,10 @@ class Policy:
         cls.rules = _rules_of(cls)
 
     def plan(self, fault: Trouble, known: Known) -> list[tuple[str, Action]]:
-        """The actions, in their order, each with the name of its rule. Nothing for a kind that no rule is for.
+        """Return the actions in order, each with the name of its rule. The list is empty if no rule matches.
 
         Raises:
-            DefinitionError: the rule returned something else than actions.
+            DefinitionError: the rule returned something other than actions.
         """
         name = self.rules.get(fault.kind) or self.rules.get(ANY)
         if name is None:
@@ -106,28 +106,28 @@ class Policy:
 
     @on_fault(FAILED)
     def failed(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """A dead node does no harm: another takes over its work at once."""
+        """Move a dead node's work to another node at once. A dead node needs no quarantine."""
         return [Rehost()]
 
     @on_fault(LYING)
     def lying(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """Nothing of this agent counts any more: others do its work, and it has to restart."""
+        """Quarantine a lying agent, move its work to another node, and restart it."""
         return [Quarantine(), Rehost(), Restart()]
 
     @on_fault(FALSE_ACCUSER)
     def false_accuser(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """Its votes must not count any more."""
+        """Quarantine a false accuser, so that its votes do not count, and restart it."""
         return [Quarantine(), Restart()]
 
     @on_fault(SLOW, OVERLOADED)
     def slow(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """It gets less work, and restarts if that does not help."""
+        """Give the agent less work, and restart it if the fault keeps recurring."""
         spared = [Shed(), Probation()]
         return [*spared, Restart(reason=_again(fault, known))] if _escalates(fault, known) else spared
 
     @on_fault(ERRING, SILENT)
     def erring(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """It is trusted less, and restarts if it happens again and again."""
+        """Put the agent on probation, and restart it if the fault keeps recurring."""
         doubted = [Probation()]
         return [*doubted, Restart(reason=_again(fault, known))] if _escalates(fault, known) else doubted
 

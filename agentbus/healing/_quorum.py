@@ -1,6 +1,7 @@
-"""Counts the reports of other nodes, which are believed if enough of them agree. Pure.
+"""Count the standings that other nodes report, so that a standing is adopted only if enough nodes agree.
 
-Of f + 1 distinct nodes one at least is honest, and has found it out itself or heard it from f + 1 others.
+At least one of f + 1 distinct nodes is honest. That node has either observed the fault itself, or received f + 1
+reports. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -10,18 +11,14 @@ from ._config import HealingConfig
 from ._model import Belief
 
 MAX_TOLD = 1024
-"""Reported standings that are not believed yet."""
+"""The maximum number of reported standings that wait for a quorum."""
 MAX_VOICES = 64
 
 _Key = tuple[str, str, int, Standing]
 
 
 class Voices:
-    """The reports of other nodes.
-
-    Args:
-        config: the settings.
-    """
+    """Tracks which nodes have reported each standing."""
 
     def __init__(self, config: HealingConfig) -> None:
         self._config = config
@@ -29,7 +26,7 @@ class Voices:
         self._settled: dict[tuple[str, int], None] = {}
 
     def hear(self, belief: Belief, by: str, now: float) -> tuple[str, ...]:
-        """Counts a report; returns all nodes that have reported the same within the window."""
+        """Count a report, and return all nodes that have reported the same standing within the window."""
         key = (belief.life.agent, belief.life.node, belief.life.epoch, belief.standing)
         voices = self._told.pop(key, {})
         voices[by] = now
@@ -40,8 +37,11 @@ class Voices:
         return tuple(sorted(voices))
 
     def adds(self, belief: Belief, known: Belief | None) -> bool:
-        """Whether to take over a reported standing. A probation counts only for an agent that never had a standing
-        here: it ends at slightly different times on different nodes, and others' reports must not begin it again."""
+        """Return whether to adopt a reported standing.
+
+        A probation is adopted only for an agent that has never had a standing on this node. Probations end at slightly
+        different times on different nodes, and a late report must not start one again.
+        """
         if belief.standing is Standing.QUARANTINED:
             return known is None or known.standing is not Standing.QUARANTINED
         if belief.standing is not Standing.PROBATION or known is not None:
@@ -53,7 +53,7 @@ class Voices:
         return True
 
     def settle(self, belief: Belief) -> None:
-        """Notes that an agent has, or had, a standing here."""
+        """Record that an agent has had a standing on this node."""
         self._settled[belief.life.agent, belief.life.epoch] = None
         if len(self._settled) > MAX_TOLD:
             del self._settled[next(iter(self._settled))]

@@ -1,4 +1,4 @@
-"""Rate limits of healing: sliding windows, counted per agent, per kind of fault, and for the fleet. Pure."""
+"""Sliding-window rate limits for healing actions, per agent, per kind of fault and in total."""
 
 from __future__ import annotations
 
@@ -11,25 +11,21 @@ MAX_KEYS = 4096
 
 
 class Limits:
-    """Counts the disturbing actions that were taken: quarantines, restarts, re-hostings.
-
-    Args:
-        config: the settings.
-    """
+    """Limits the disruptive actions, which are quarantines, restarts and re-hostings."""
 
     def __init__(self, config: HealingConfig) -> None:
         self._config = config
         self._taken: dict[str, deque[float]] = {}
 
     def refusal(self, trouble: Trouble, now: float) -> str:
-        """Why one more action may not be taken now; empty if it may."""
+        """Return why another action is not allowed now, or an empty string if it is allowed."""
         for key, limit in self._keys(trouble):
             if self._count(key, now) >= limit:
                 return f"{limit} for {key or 'the fleet'} within {self._config.limit_s:g} s"
         return ""
 
     def take(self, trouble: Trouble, now: float) -> None:
-        """Counts one."""
+        """Count one action."""
         for key, limit in self._keys(trouble):
             kept = self._taken.pop(key, None) or deque(maxlen=limit)
             kept.append(now)

@@ -1,7 +1,7 @@
-"""Requests to this node: to restart, or to take over from another node.
+"""Handle requests that ask this node to restart, or to take over from another node.
 
-A request is one node's word, and so are the witnesses that it names. So this node does nothing before it knows of the
-fault: from its own agents, or from f + 1 other nodes.
+A request comes from a single node, which could also invent the witnesses that it names. This node therefore acts only
+after it has learned of the fault from its own agents, or from f + 1 other nodes.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ from ._effector import OnRehost, OnRestart
 from ._model import Life, Record, Trouble
 
 MAX_ASKED = 1024
-"""Requests remembered, so that a repeated one is done once."""
+"""The number of remembered requests, which keeps a repeated request from running twice."""
 MAX_PENDING = 64
-"""Requests that wait until this node knows of the fault."""
+"""The maximum number of requests that wait until this node learns of the fault."""
 
 
 class Host(Protocol):
-    """The healing service, as these requests need it."""
+    """The part of `Healer` that the request handler needs."""
 
     config: HealingConfig
     on_restart: OnRestart | None
     on_rehost: OnRehost | None
 
     def agrees(self, life: Life, ctx: Context) -> bool:
-        """Whether this node knows of a fault of that agent."""
+        """Return whether this node knows of a fault of that agent or its node."""
         ...
 
     def is_peer(self, node: str, epoch: int, ctx: Context) -> bool:
-        """Whether that node is alive, in that lifetime, and not in quarantine."""
+        """Return whether that node is alive in that epoch, and is not quarantined."""
         ...
 
     async def write(self, record: Record, ctx: Context) -> None:
-        """Writes it to the log."""
+        """Write a record to the healing log."""
         ...
 
 
@@ -56,11 +56,7 @@ class _Pending:
 
 
 class Hosting:
-    """The requests to one node.
-
-    Args:
-        host: healing's service.
-    """
+    """Holds restart and re-host requests until the fault is confirmed, and then calls the application."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -68,10 +64,10 @@ class Hosting:
         self._pending: dict[str, _Pending] = {}
 
     async def restart(self, request: RestartRequest, ctx: Context) -> None:
-        """Takes a request to restart this node or one of its agents. Its sender was checked."""
+        """Accept a request to restart this node or one of its agents. The caller has verified the sender."""
         trouble = from_restart(request)
         if (request.node, request.epoch) != (ctx.node, ctx.epoch) or self._is_done(request.agent, ctx):
-            return  # it is about a life that is over, or was done a moment ago
+            return  # The request is for an ended epoch, or has just been carried out.
         if self._host.on_restart is None or self._host.config.dry_run:
             why = "dry run" if self._host.config.dry_run else "the application gave no on_restart"
             await self._answer("restart", trouble, f"refused: {why}", ctx)
@@ -79,7 +75,7 @@ class Hosting:
         await self._wait("restart", request.agent, trouble, request, ctx)
 
     async def rehost(self, request: RehostRequest, ctx: Context) -> None:
-        """Takes a request to take over. Its sender was checked."""
+        """Accept a request to take over an agent. The caller has verified the sender."""
         life, key = Life(request.agent, request.node, request.epoch), f"{request.fault}>"
         if self._host.on_rehost is None or self._host.config.dry_run or self._is_done(key, ctx):
             return
@@ -89,7 +85,7 @@ class Hosting:
     async def _wait(
         self, action: str, key: str, trouble: Trouble, request: RestartRequest | RehostRequest, ctx: Context
     ) -> None:
-        """Keeps a request until this node knows of the fault, which others may have heard of a moment before."""
+        """Hold a request until this node learns of the fault. Other nodes may have received it slightly earlier."""
         if len(self._pending) >= MAX_PENDING:
             return
         until_s = ctx.now() + self._host.config.turn_s
@@ -98,7 +94,7 @@ class Hosting:
         await self.look(ctx)
 
     async def look(self, ctx: Context) -> None:
-        """Carries out the waiting requests whose fault is known by now, and refuses those that have waited too long."""
+        """Carry out the waiting requests whose fault is now known, and refuse those that have expired."""
         for key, asked in list(self._pending.items()):
             by_peer = self._host.is_peer(asked.by, asked.by_epoch, ctx)
             if by_peer and self._host.agrees(asked.trouble.life, ctx):
@@ -114,7 +110,8 @@ class Hosting:
     async def _do(self, asked: _Pending, ctx: Context) -> None:
         trouble, restart, rehost = asked.trouble, self._host.on_restart, self._host.on_rehost
         if asked.action == "restart" and restart is not None:
-            await self._answer("restart", trouble, "restarting", ctx)  # afterwards there may be nobody to tell it
+            # Log first, because the callback may end the process.
+            await self._answer("restart", trouble, "restarting", ctx)
             await self._call("restart", partial(restart, asked.agent, trouble.reason), trouble, ctx)
         elif asked.action == "rehost" and rehost is not None:
             call = partial(rehost, asked.agent, trouble.life.node, trouble.reason)
@@ -132,13 +129,13 @@ class Hosting:
     async def _call(
         self, action: str, callback: Callable[[], Awaitable[None] | None], trouble: Trouble, ctx: Context
     ) -> bool:
-        """Calls back into the application; returns whether it went well."""
+        """Run an application callback, and return whether it succeeded."""
         try:
             async with asyncio.timeout(self._host.config.effect_s):
                 called = callback()
                 if inspect.isawaitable(called):
                     await called
-        except Exception as error:  # the application's: whatever it raises, this node goes on
+        except Exception as error:  # An error in the application's callback must not stop this node.
             await self._answer(action, trouble, f"failed: {type(error).__name__}: {error}", ctx)
             return False
         return True

@@ -1,6 +1,6 @@
-"""`Healer`: the agent that decides on each node what to do about faults.
+"""The `Healer` agent, which runs on every node and decides how to respond to faults.
 
-Each node hosts one. It hears each `Fault` of its own node only. Reports of other nodes count if f + 1 of them agree.
+A healer accepts `Fault` events only from its own node. Reports from other nodes count if f + 1 of them agree.
 """
 
 from __future__ import annotations
@@ -64,13 +64,13 @@ from ._policy import Policy
 from ._restart_requests import Hosting
 
 WAITING = 1024
-"""Steps kept while they can't be stored; of more the oldest are dropped, and counted."""
+"""The maximum number of buffered log entries. Beyond it, the oldest are dropped and counted."""
 FIRST_RETRY_S = 0.5
 LAST_RETRY_S = 10.0
 
 
 class Journal:
-    """Steps that wait to be stored."""
+    """A bounded queue of healing log entries, with backoff while the stream is unavailable."""
 
     def __init__(self) -> None:
         self._waiting: deque[HealingAction] = deque()
@@ -82,61 +82,61 @@ class Journal:
         return len(self._waiting)
 
     def add(self, action: HealingAction) -> None:
-        """One more, to be stored after the others."""
+        """Append an entry."""
         if len(self._waiting) >= WAITING:
             self._waiting.popleft()
             self.dropped += 1
         self._waiting.append(action)
 
     def first(self, now: float) -> HealingAction | None:
-        """The step to store now; None if there is none."""
+        """Return the entry to store now, or None."""
         return self._waiting[0] if self._waiting and now >= self._next_s else None
 
     def stored(self, action: HealingAction) -> None:
-        """It is in the stream."""
+        """Remove an entry that has been stored."""
         self._failures = 0
         if self._waiting and self._waiting[0] is action:
             self._waiting.popleft()
 
     def failed(self, now: float) -> None:
-        """The stream could not be written to: not before a while, longer each time."""
+        """Delay the next attempt after a failed write."""
         self._next_s = now + backoff_s(self._failures, FIRST_RETRY_S, LAST_RETRY_S)
         self._failures += 1
 
 
 TICK_S = 0.1
-"""Seconds between two looks at deadlines and at the living nodes."""
+"""Seconds between two checks of the deadlines and the live nodes."""
 STORE_S = 2.0
-"""Seconds within which a step of the log must have been stored."""
+"""The timeout for storing a log entry, in seconds."""
 PULL_S = 1.0
-"""Seconds between two requests of a new node."""
+"""Seconds between a new node's requests for standings."""
 NEWCOMER_PULLS = 10
-"""How often a new node asks all others."""
+"""How many times a new node asks all other nodes."""
 MAX_TOLD = 256
-"""Standings in one answer."""
+"""The maximum number of standings in one reply."""
 EVERYBODY = "everybody"
-"""The topic for requests to all Healers. A node of this name would hear them twice, which does no harm."""
+"""The topic for requests to all healers. A node with this name would receive them twice, which is harmless."""
 MAX_EFFECTS = 64
-"""Restarts and re-hostings that run at once."""
+"""The maximum number of concurrent restarts and re-hostings."""
 
 
 class Healer(Agent):
-    """Heals: quarantine, restart, re-host, shed, probation, rejoin, by the rules of a policy.
+    """Responds to faults by applying the rules of a policy, such as quarantine, restart and re-hosting.
 
-    It is a `StandingView`: pass it to agents that need the standings of others. Give all nodes equal policies and
-    configs. After a failure of its own it continues, and keeps what it knows.
+    A healer is a `StandingView`, so you can pass it to agents that need the standings of other agents. Give all nodes
+    the same policy and config. If one of its handlers fails, the healer resumes and keeps its state.
 
     Args:
-        policy: the rules; by default those of `Policy`.
+        policy: the rules. The default is `Policy`.
         config: the settings.
-        effector: restarts and re-hosts agents; by default the Healer of the node in question is asked, which calls
-            `on_restart` or `on_rehost` there.
-        on_restart: called when this node has to restart. Without it such requests are refused.
-        on_rehost: called when this node has to take over from another. Without it nothing is done here. Sharding jobs
-            move by themselves.
-        load: the load of a node, for re-hosting by load; None: not known.
-        electorate: the nodes with a vote. By default that of the node's identity; without an identity, every living
-            node has a vote.
+        effector: restarts and re-hosts agents. By default, the request goes to the healer of the affected node, which
+            calls its `on_restart` or `on_rehost`.
+        on_restart: called when this node must restart. Without it, restart requests are refused.
+        on_rehost: called when this node must take over from another node. Without it, such requests are ignored.
+            Sharding jobs move automatically.
+        load: returns the load of a node, or None if it is unknown. It is used for re-hosting by load.
+        electorate: the nodes that may vote. The default comes from the node's identity. Without an identity, every live
+            node may vote.
     """
 
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
@@ -168,21 +168,21 @@ class Healer(Agent):
         self._pulls = 0
         self._next_pull_s = 0.0
 
-    # -- asked -----------------------------------------------------------------------------------------------------
+    # -- queries ---------------------------------------------------------------------------------------------------
 
     def standing(self, peer: PeerId) -> Standing:
-        """The standing of an agent, in one lifetime of its node; `TRUSTED` if nothing is known of it."""
+        """Return the standing of an agent in one epoch of its node. An unknown agent is `TRUSTED`."""
         return self._knowledge.standing(peer)
 
     def weight(self, peer: PeerId) -> float:
-        """The share of work to give it, 0 to 1."""
+        """Return the share of work that the agent should get, from 0 to 1."""
         return self._knowledge.weight(peer)
 
     def beliefs(self) -> list[Belief]:
-        """All standings other than full trust."""
+        """Return all standings other than full trust."""
         return list(self._knowledge.beliefs())
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     @on_start
     async def _begin(self, ctx: Context) -> None:
@@ -213,7 +213,7 @@ class Healer(Agent):
             return
         await self._look(ctx)
         trouble = from_fault(fault)
-        if not trouble.life.epoch:  # without an epoch the present lifetime is meant
+        if not trouble.life.epoch:  # A fault without an epoch refers to the current epoch.
             trouble = replace(trouble, life=replace(trouble.life, epoch=self._knowledge.alive.get(fault.node, 0)))
         await self._step(trouble, ctx)
 
@@ -222,7 +222,7 @@ class Healer(Agent):
         await self._look(ctx)
 
     async def _look(self, ctx: Context) -> None:
-        """The nodes that have come and gone since the last look."""
+        """Feed the nodes that have joined or left since the previous check into the state machine."""
         there = {ctx.node: ctx.epoch}
         for peer in ctx.peers.alive():
             there[peer.node] = max(peer.id.epoch, there.get(peer.node, 0))
@@ -277,8 +277,7 @@ class Healer(Agent):
 
     @every(PULL_S, jitter=0.2, immediately=True)
     async def _pull(self, ctx: Context) -> None:
-        """Asks for standings: a new node asks all others until enough have answered, later one at random now and
-        then."""
+        """Request standings. A new node asks all nodes until enough have replied, and later a random node."""
         if ctx.now() < self._next_pull_s:
             return
         asked = StandingsRequest(by=ctx.node, by_epoch=ctx.epoch)
@@ -312,7 +311,7 @@ class Healer(Agent):
 
     def _start(self, perform: Perform, ctx: Context) -> None:
         name = f"healing: {perform.action.name} {perform.trouble.life}"
-        if len(self._tasks) >= MAX_EFFECTS:  # its turn comes again
+        if len(self._tasks) >= MAX_EFFECTS:  # The action will be retried.
             ctx.log.warning("too much is being healed at once", dropped=name)
             return
         task = asyncio.get_running_loop().create_task(self._perform(perform, ctx), name=name)
@@ -324,7 +323,7 @@ class Healer(Agent):
         try:
             async with asyncio.timeout(self.config.effect_s):
                 await self._reach(perform, ctx)
-        except Exception as error:  # the application's effector: whatever it raises, the fleet goes on
+        except Exception as error:  # An error in the application's effector must not stop healing.
             outcome = f"failed: {type(error).__name__}: {error}"
         await self._step(Performed(perform=perform, outcome=outcome), ctx)
 
@@ -341,7 +340,7 @@ class Healer(Agent):
             await ctx.publish(to_rehost(perform, ctx.node, ctx.epoch), topic=perform.target)
 
     async def write(self, record: Record, ctx: Context) -> None:
-        """Publishes a step at once, and stores it in the log when that is possible."""
+        """Publish a log entry at once, and queue it for durable storage."""
         action = to_action(record, ctx.node, ctx.epoch)
         self._journal.add(action)
         ctx.log.info("healing", fault=action.fault, action=action.action, outcome=action.outcome, reason=action.reason)
@@ -375,7 +374,7 @@ class Healer(Agent):
         if requested and self._is_from(ctx, action.by, action.by_epoch):
             await self._step(Announced(fault=action.fault, action=action.action, by=action.by), ctx)
 
-    # -- asked by others to act ------------------------------------------------------------------------------------
+    # -- requests from other nodes ---------------------------------------------------------------------------------
 
     @on(RestartRequest, topic="{node}")
     async def _restart_here(self, request: RestartRequest, ctx: Context) -> None:
@@ -388,18 +387,18 @@ class Healer(Agent):
             await self._hosting.rehost(request, ctx)
 
     def agrees(self, life: Life, ctx: Context) -> bool:
-        """Whether this node knows of a fault of that agent, or of its node."""
+        """Return whether this node knows of a fault of that agent or its node."""
         return self._machine.agrees(life, ctx.now())
 
     def is_peer(self, node: str, epoch: int, ctx: Context) -> bool:
-        """Whether that node is alive, in that lifetime, and not in quarantine."""
+        """Return whether that node is alive in that epoch, and is not quarantined."""
         if not epoch or node == ctx.node:
             return epoch == ctx.epoch
         return self._knowledge.alive.get(node) == epoch and node not in self._knowledge.quarantined_nodes()
 
-    @rpc(PlanRequest, PlanReply, unsigned="allow")  # agentbus heal asks in plain protobuf; nothing is done
+    @rpc(PlanRequest, PlanReply, unsigned="allow")  # `agentbus heal` sends plain protobuf.
     async def preview(self, request: PlanRequest, ctx: Context) -> PlanReply:
-        """What would be done about such a fault now. Changes nothing."""
+        """Return the actions that such a fault would cause now. Nothing changes."""
         await self._look(ctx)
         node, epoch = request.node, request.epoch
         peer = ctx.peers.get(request.agent) if request.agent and not node else None
@@ -410,5 +409,5 @@ class Healer(Agent):
         return PlanReply(actions=[to_action(record, ctx.node, ctx.epoch) for record in records], by=ctx.node)
 
     def _is_from(self, ctx: Context, by: str, by_epoch: int) -> bool:
-        """Whether the sender is a living, unquarantined node of that name and lifetime."""
+        """Return whether the sender is a live, unquarantined node with that name and epoch."""
         return ctx.sender_epoch == by_epoch and self.is_peer(by, by_epoch, ctx)

@@ -1,18 +1,19 @@
-"""Load tests: sends by a schedule, and tells latencies, errors, and what the limit was.
+"""Load testing: send messages on a schedule, and report latencies, errors and the bottleneck.
 
-``agentbus load`` tests the agents of a realm, ``python -m bench.load`` agents of its own. Both use this package.
+``agentbus load`` tests the agents of a realm, and ``python -m bench.load`` tests its own agents. Both use this package.
 
-* `rates`: when each message is due; `schedule` sends by it, `generator` counts what becomes of each message
-* `trial`: one test of agents; `finding`: several, which find the highest rate that a limit allows, by `search`
-* `latency`, `timeline`: histograms, of a whole test and of each second
-* `strain`, `pings`: signs of who is at the limit, each a `watch`; `verdict` decides from them
-* `conditions`: what a test is held to; `report`, `chart`: tables and pages
+* `_rates` defines when each message is due, `_schedule` sends on time, and `_generator` records the outcomes.
+* `_targets` and `_event_targets` send the different kinds of message.
+* `_test_run` runs one test. `_max_rate_runner` runs several, at the rates that `_rate_search` chooses.
+* `_latency` and `_latency_timeline` hold the histograms of a whole test and of each second.
+* `_samplers` measures the generator and the broker, and `_bottleneck` names the limiting component.
+* `_thresholds` parses pass and fail conditions. `_report` and `_chart` present the results.
 
-Latencies count from when the schedule wanted a message sent, not from when it was sent. A stall counts for every
-message that it delayed, also for those that could not be sent meanwhile (no coordinated omission; G. Tene, "How NOT to
-measure latency", 2013).
+Latency is measured from the time at which a message was due, and not from the time at which it was sent. A stall
+therefore counts for every message that it delayed, which avoids coordinated omission (G. Tene, "How NOT to measure
+latency", 2013).
 
-Needs the extra ``load``: ``pip install 'agentbus-network[load]'``.
+This package needs an extra: ``pip install 'agentbus-network[load]'``.
 """
 
 from __future__ import annotations

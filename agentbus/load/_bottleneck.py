@@ -1,8 +1,8 @@
-"""What held a load test back: the generator, the agents, the broker, or nothing. Pure.
+"""Decide whether the generator, the agents or the broker limited a load test. This module does no I/O.
 
-A generator that can't keep its schedule measures itself. It is told from the signs: the schedule fell behind, or was
-late, while the generator's processor was full or its event loop slow. A generator that was behind because it had to
-wait, for the wire or for answers, was held back by what it tests.
+A generator that cannot keep its schedule measures only itself. That is the case if the schedule fell behind while the
+generator's CPU was saturated or its event loop lagged. If the generator fell behind because it waited for the network
+or for replies, the system under test was the bottleneck.
 """
 
 from __future__ import annotations
@@ -12,29 +12,29 @@ from dataclasses import dataclass
 from typing import Literal
 
 FULL = 0.9
-"""A process that uses that much of a processor has none to spare."""
+"""The share of one CPU core at which a process counts as saturated."""
 SLOW_LOOP_S = 0.02
-"""An event loop this late, at the 99th percentile, delays what is measured."""
+"""The p99 event loop lag that distorts the measurements."""
 LATE_S = 0.01
-"""A schedule this late, at the 99th percentile, is not kept."""
+"""The p99 send delay above which the schedule counts as missed."""
 KEPT = 0.99
-"""The share of the schedule that must have been sent."""
+"""The share of the scheduled messages that must have been sent."""
 WAITING = 0.2
-"""The share of the time that makes waiting the reason for being behind."""
+"""The share of the time spent waiting above which waiting explains a missed schedule."""
 CAUSE = 0.5
-"""What takes so much of a latency is what makes it long: the broker's round trip, or the generator's lateness."""
+"""The share of a latency above which the broker's round trip or the send delay counts as its cause."""
 GROWN = 3.0
-"""If the latencies at the end are so many times those at the begin, messages wait in a queue that grows."""
+"""The ratio of final to initial latency that indicates a growing queue."""
 GROWN_S = 0.05
-"""Shorter ones are no queue, but chance."""
+"""Latencies below this value are noise, and do not indicate a queue."""
 OPEN = 0.1
-"""If the test ended while so large a share of the messages had no answer, nothing can be said of a queue."""
+"""The share of unanswered messages at the end of a test above which no conclusion is possible."""
 FEW = 0.01
-"""So small a share of the requests may stay without an answer for another reason than too much work."""
+"""The share of requests that may time out without indicating overload."""
 REFUSALS = frozenset({"Busy", "DeadlineExceeded"})
-"""Errors of agents that have too much to do."""
+"""The errors that indicate overloaded agents."""
 LINK = frozenset({"NotConnected", "StorageFailed", "StorageFull"})
-"""Errors of a broker that is away, or has no room."""
+"""The errors that indicate an unavailable or full broker."""
 MORE = "The agents were the limit: start more of them, or make them quicker."
 
 Who = Literal["nothing", "generator", "agents", "server"]
@@ -42,12 +42,12 @@ Who = Literal["nothing", "generator", "agents", "server"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GeneratorStrain:
-    """How hard one generator worked.
+    """The load on one generator.
 
     Attributes:
-        processor: share of one processor.
-        loop_lag_s, send_lag_s: 99th percentiles; how late the event loop, and how late messages were sent.
-        waited_s: of `took_s`, spent waiting for the wire or for answers.
+        processor: the used share of one CPU core.
+        loop_lag_s, send_lag_s: the p99 event loop lag and the p99 send delay.
+        waited_s: the part of `took_s` that was spent waiting for the network or for replies.
     """
 
     processor: float
@@ -58,35 +58,35 @@ class GeneratorStrain:
 
     @property
     def full(self) -> bool:
-        """Whether it had no time to spare: of its own, or because the machine gave it none."""
+        """Whether the generator was saturated, either by its own work or by other work on the machine."""
         return self.processor >= FULL or self.loop_lag_s >= SLOW_LOOP_S
 
     @property
     def waiting(self) -> bool:
-        """Whether it spent much of its time waiting."""
+        """Whether the generator spent much of its time waiting."""
         return self.waited_s >= WAITING * self.took_s
 
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """What held the test back, and the signs of it."""
+    """The bottleneck of a test, and an explanation with the evidence."""
 
     who: Who
     text: str
 
 
 def behind(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> bool:
-    """Whether the schedule was not kept."""
+    """Return whether the schedule was missed."""
     return sent < KEPT * due or max(one.send_lag_s for one in generators) > LATE_S
 
 
 def is_generator(generators: Sequence[GeneratorStrain], *, scheduled: bool) -> bool:
-    """Whether generators that were behind, or had no schedule, were the limit themselves."""
+    """Return whether generators that fell behind, or had no schedule, were the bottleneck themselves."""
     return not any(one.waiting for one in generators) and (scheduled or any(one.full for one in generators))
 
 
 def signs_of(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> str:
-    """What the generators noticed of themselves; of several, the greatest figures."""
+    """Describe the load on the generators. With several generators, the worst figures are used."""
     return (
         f"sent {sent} of {due} due, 1% of them {max(one.send_lag_s for one in generators) * 1e3:.1f} ms late or more; "
         f"the generator used {max(one.processor for one in generators):.0%} of a processor, its event loop was "
@@ -97,12 +97,12 @@ def signs_of(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """The agents at the end of a test of events.
+    """The backlog of the agents at the end of an event test.
 
     Attributes:
-        waiting: the events that waited for them.
-        behind_s: the seconds that they need for these.
-        gone: whether some of them told nothing any more, while events were missing.
+        waiting: the number of events that were still waiting.
+        behind_s: the seconds that the agents need to process them.
+        gone: whether some agents stopped reporting while events were missing.
     """
 
     waiting: int = 0
@@ -112,18 +112,18 @@ class Backlog:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Signs:
-    """What a generator has noticed of agents that it does not host.
+    """The observations from which the bottleneck of a test of remote agents is inferred.
 
     Attributes:
-        scheduled: whether there was a rate.
-        due, sent, failures: messages; `open`: those without an end when the test was ended.
-        generator: how hard it worked.
-        latency_s: the latency that is judged. At the same percentile, `late_s` is how late messages were sent (without
-            a schedule: how late the event loop was), and `broker_s` the broker's round trip.
-        limit_s: the latency that is allowed; None: any.
-        dropped: messages that full mailboxes gave up.
+        scheduled: whether the test had a fixed rate.
+        due, sent, failures: message counts. `open` counts the messages that were unfinished when the test ended.
+        generator: the load on the generator.
+        latency_s: the latency at the judged percentile. At the same percentile, `late_s` is the send delay (or the
+            event loop lag if there is no schedule), and `broker_s` is the broker's round trip.
+        limit_s: the allowed latency, or None if there is no limit.
+        dropped: the number of messages that full mailboxes dropped.
         quarters_s: median latencies of the first and of the last quarter of the time.
-        events: None in a test of requests.
+        events: the backlog, or None in a test of requests.
     """
 
     scheduled: bool
@@ -142,7 +142,7 @@ class Signs:
 
     @property
     def fell_behind(self) -> bool:
-        """Whether the agents took events more slowly than they were sent."""
+        """Whether the agents processed events more slowly than they were sent."""
         if self.events is None:
             return False
         if self.limit_s is not None and self.events.behind_s > self.limit_s:
@@ -151,7 +151,9 @@ class Signs:
 
     @property
     def held_up(self) -> bool:
-        """Whether the generator was the limit itself: it sent too little, or so late that it explains the latency."""
+        """Whether the generator was the bottleneck, because it sent too few messages or its delay explains
+        the latency.
+        """
         one = self.generator
         if not self.scheduled:
             return one.processor >= FULL or self.late_s > CAUSE * self.latency_s
@@ -160,13 +162,13 @@ class Signs:
 
     @property
     def grown(self) -> bool:
-        """Whether messages waited longer and longer."""
+        """Whether the latencies kept growing."""
         first_s, last_s = self.quarters_s
         return self.scheduled and last_s > max(GROWN_S, GROWN * first_s)
 
 
 def judge(signs: Signs) -> Limit:
-    """Says what held a test of such agents back."""
+    """Identify the bottleneck of a test."""
     one = signs.generator
     held = not signs.scheduled or signs.sent < KEPT * signs.due or one.waiting
     told = f"{signs_of(signs.due, signs.sent, [one])}; the broker's round trip took {signs.broker_s * 1e3:.1f} ms"

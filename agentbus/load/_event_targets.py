@@ -1,4 +1,8 @@
-"""Events, live and durable. Nobody answers them. The broker tells that it has them, the agents what they handled."""
+"""Load test targets for live and durable events.
+
+Events have no replies. The broker confirms that it has received them, and the agents' statistics show how many were
+handled.
+"""
 
 from __future__ import annotations
 
@@ -17,21 +21,21 @@ from ._subscriber_statistics import Heard, Hearers
 from ._targets import Messages, Target
 
 CATCH_UP_S = 30.0
-"""Seconds that agents have to handle the events that wait, as long as they go on."""
+"""The maximum number of seconds that agents get to work off their backlog, as long as they make progress."""
 LOOK_S = 0.05
-"""Seconds between two questions to the agents."""
+"""Seconds between two polls of the agents."""
 CONFIRM_S = 10.0
-"""Seconds that the broker has to tell of the last events."""
+"""Seconds that the broker gets to confirm the last events."""
 
 
 class Look:
-    """Asks the agents for their statistics, in all tests of one command.
+    """Polls the statistics of the subscribers. All tests of one command share one poller.
 
     Args:
-        ask: asks once. It waits longer for the behaviors that it is given, by `Heard.node`: a busy node answers late.
+        ask: polls once. It waits longer for the given subscribers, because a busy node replies late.
 
     Attributes:
-        last: the last statistics that were not empty.
+        last: the latest statistics that were not empty.
     """
 
     def __init__(self, ask: Callable[[Collection[str]], Awaitable[Sequence[Heard]]]) -> None:
@@ -39,7 +43,7 @@ class Look:
         self.last: Sequence[Heard] = ()
 
     async def now(self, stop: asyncio.Event | None = None) -> Sequence[Heard]:
-        """Waits for those that have answered last time, until `stop` is set."""
+        """Poll the statistics. Wait for the subscribers that replied last time, unless `stop` is set."""
         asking = asyncio.ensure_future(self._ask([heard.node for heard in self.last]))
         stopping = asyncio.ensure_future((stop or asyncio.Event()).wait())
         try:
@@ -53,12 +57,12 @@ class Look:
 
 
 class _Events(Target[Message]):
-    """What both kinds have in common.
+    """The common base of the targets for live and durable events.
 
     Args:
         node, messages: see `Target`.
-        topic: of the events.
-        look: asks those who hear them.
+        topic: the topic of the events.
+        look: polls the subscribers.
         timeout_s: the longest wait for the stream, and for the agents to handle another event.
     """
 
@@ -77,10 +81,10 @@ class _Events(Target[Message]):
 
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
-        self._hearers = Hearers(await self._look.now() or self._look.last)  # they may have gone since the last test
+        self._hearers = Hearers(await self._look.now() or self._look.last)  # They may have stopped since the last test.
 
     async def end(self, stop: asyncio.Event) -> None:
-        """Waits until the agents have handled what they were sent, or have handled nothing for `timeout_s`."""
+        """Wait until the agents have handled all events, or have made no progress for `timeout_s`."""
         assert self._generator is not None
         hearers, sent = self._hearers, self._generator.answered
         since_s = time.monotonic()
@@ -109,14 +113,14 @@ class _Events(Target[Message]):
 
     @property
     def facts(self) -> dict[str, float]:
-        if not self.nodes:  # nobody has told
+        if not self.nodes:  # No subscriber has reported.
             return {}
         handled = sum(self.nodes.values())
         return {"handled": handled, "dropped by full mailboxes": self.dropped, "agents behind, s": self.behind_s}
 
 
 class Events(_Events):
-    """Live events: to a topic, or to one agent by its name. Latencies end when the broker has the event."""
+    """Sends live events to a topic or to one agent. The latency ends when the broker has received the event."""
 
     what = "events"
     measured = "the broker has the event"
@@ -155,7 +159,7 @@ class Events(_Events):
         return LATER
 
     async def _confirm(self, generator: Generator) -> None:
-        """One round trip tells of all events that were sent before it."""
+        """Confirm events in batches. One round trip confirms all events that were sent before it."""
         while self._sent or not self._ending:
             await self._news.wait()
             self._news.clear()
@@ -172,14 +176,14 @@ class Events(_Events):
 
 
 class DurableEvents(_Events):
-    """Durable events. Latencies end when the stream has the event."""
+    """Sends durable events. The latency ends when the stream has stored the event."""
 
     what = "durable events"
     measured = "the stream has the event"
 
     async def act(self, sending: Sending) -> None:
         message = self.messages(sending.number)
-        if self._timeout_s == TIMEOUT_S:  # an event without further options takes less time
+        if self._timeout_s == TIMEOUT_S:  # Publishing without options is faster.
             await self.node.publish(message, topic=self._topic, durable=True)
         else:
             await self.node.publish(message, topic=self._topic, durable=True, timeout_s=self._timeout_s)

@@ -1,4 +1,4 @@
-"""Sends messages by a schedule, and counts what becomes of each."""
+"""The load generator, which sends messages on a schedule and records the outcome of each."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ class Sending(NamedTuple):
     """A message that is being sent.
 
     Attributes:
-        number: from 0.
-        due_s, sent_s: of the monotonic clock.
+        number: the message number, counted from 0.
+        due_s, sent_s: the scheduled and the actual send time, on the monotonic clock.
     """
 
     number: int
@@ -34,36 +34,39 @@ class Sending(NamedTuple):
 RECENT = 10_000
 LATER = -1.0
 Act = Callable[[Sending], Coroutine[Any, Any, float | None]]
-"""Sends a message, and returns when it has come to its good end: the time, if that was earlier. `LATER`: the end is
-still to come, and `Generator.ended` or `failed` will be told."""
+"""Sends a message and returns once it has succeeded.
+
+The result is the completion time if that was earlier than the return. `LATER` means that the outcome will be reported
+through `Generator.ended` or `Generator.failed`.
+"""
 
 
 class Generator:
-    """Sends messages, and measures them.
+    """Sends messages and measures their latency.
 
     Args:
-        act: sends one.
-        in_flight: how many are under way at most; without a rate, always.
-        timed: whether the end of `act` tells latencies.
+        act: sends one message.
+        in_flight: the maximum number of unfinished messages. Without a rate, this many are always in flight.
+        timed: whether the return of `act` defines the latency.
         before: called before a message is sent.
 
     Attributes:
-        due: how many the schedule wanted sent; without a rate, how many were sent.
-        sent: how many have been sent so far.
-        answered: how many have come to a good end.
-        failures: the others, by the error's type.
-        said: the first error of each type.
-        since_due, since_sent: latencies of those that came to a good end.
-        lags: how late each was sent.
-        loop_lags: how late the event loop was, looked at regularly.
-        last_s: when the last one did.
-        recent: the newest latencies, for who shows how the test goes.
-        limit_s: how long a message may take; `late` counts the others, and those that have failed.
-        timeline: the same by the second.
-        waited_s: seconds during which the schedule waited for room among those under way.
+        due: the number of scheduled messages, or the number of sent messages if there is no rate.
+        sent: the number of messages sent so far.
+        answered: the number of messages that succeeded.
+        failures: the number of failed messages, by error type.
+        said: the first error message of each type.
+        since_due, since_sent: the latencies of the successful messages.
+        lags: the send delay of each message.
+        loop_lags: regular samples of the event loop lag.
+        last_s: the time of the latest success.
+        recent: the newest latencies, for progress reports.
+        limit_s: the allowed latency. `late` counts the messages that exceeded it or failed.
+        timeline: the latencies and failures for each second.
+        waited_s: the seconds for which the schedule was blocked by `in_flight`.
         took_s: seconds of sending.
-        until_s: when the sending is planned to end, by the monotonic clock.
-        strain: how hard this process worked while it sent.
+        until_s: the planned end of sending, on the monotonic clock.
+        strain: the load on this process while it was sending.
     """
 
     def __init__(
@@ -91,15 +94,15 @@ class Generator:
 
     @property
     def open(self) -> int:
-        """How many are under way."""
+        """The number of messages in flight."""
         return self.sent - self.answered - self.failures.total()
 
     async def run(self, rate: Rate | float, start_s: float, *, inline: bool = False) -> None:
-        """Sends from `start_s` of the monotonic clock on. Returns when the time of sending is over; see `finish`.
+        """Send from `start_s` on the monotonic clock until the sending time is over. Then call `finish`.
 
         Args:
-            rate: messages a second; or the seconds in which to send as many as will go.
-            inline: sends one after another, as for events, which do not wait for an answer.
+            rate: the schedule, or the number of seconds for which to send as fast as possible.
+            inline: whether to send sequentially. This suits events, which do not wait for a reply.
         """
         self.start_s = start_s
         self.until_s = start_s + (rate.duration_s if isinstance(rate, Rate) else rate)
@@ -125,12 +128,12 @@ class Generator:
                 )
 
     async def finish(self, timeout_s: float | None = None) -> None:
-        """Waits for what is under way; by default until each message has its end."""
+        """Wait for the messages in flight. By default, there is no time limit."""
         if self._under_way:
             await asyncio.wait(self._under_way, timeout=timeout_s)
 
     async def leave(self) -> None:
-        """Waits no more for what is under way: agents stop their work at it."""
+        """Cancel the messages in flight, so that the agents stop working on them."""
         for task in self._under_way:
             task.cancel()
         await self.finish(5.0)
@@ -138,7 +141,7 @@ class Generator:
     # -- a message -------------------------------------------------------------------------------------------------
 
     async def _spawned(self, number: int, due_s: float) -> None:
-        """Sends in a task, so that a slow answer doesn't hold the schedule up."""
+        """Send in a separate task, so that a slow reply does not delay the schedule."""
         if self._room.locked():
             began = time.monotonic()
             await self._room.acquire()
@@ -170,7 +173,7 @@ class Generator:
             self.ended(sending, ended_s or time.monotonic())
 
     def ended(self, sending: Sending, now: float) -> None:
-        """A message has come to its good end."""
+        """Record a successful message."""
         latency_s = now - sending.due_s
         self.answered += 1
         self.last_s = max(self.last_s, now)
@@ -181,7 +184,7 @@ class Generator:
         self.timeline.add(sending.due_s - self.start_s, latency_s)
 
     def failed(self, sending: Sending, error: AgentBusError) -> None:
-        """A message has failed."""
+        """Record a failed message."""
         kind = type(error).__name__
         self.failures[kind] += 1
         self.said.setdefault(kind, str(error))

@@ -1,4 +1,4 @@
-"""Latencies by the second, for a plot: to 5 %, in little memory whatever the length of the test."""
+"""Per-second latencies for charts. They are accurate to 5%, and need little memory even for a long test."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ LEAST_S = 1e-6
 
 
 class Moment(NamedTuple):
-    """What became of the messages that were due in some seconds.
+    """The results of the messages that were due in one interval.
 
     Attributes:
-        begin_s, seconds: which.
-        answered, failed: how many a second.
-        middle_s, high_s: the latencies at the percentiles 50 and 99; 0 if none was answered.
+        begin_s, seconds: the start and the length of the interval.
+        answered, failed: the successes and failures per second.
+        middle_s, high_s: the p50 and p99 latencies, or 0 if no message succeeded.
     """
 
     begin_s: int
@@ -29,23 +29,22 @@ class Moment(NamedTuple):
 
 
 class Timeline:
-    """Latencies by the second in which a message was due."""
+    """Latencies, grouped by the second in which each message was due."""
 
     def __init__(self) -> None:
         self._seconds: defaultdict[int, Counter[int]] = defaultdict(Counter)
         self._failed: Counter[int] = Counter()
 
     def add(self, due_s: float, latency_s: float) -> None:
-        """An answer to the message that was due then, since the begin."""
+        """Record a success. `due_s` counts from the start of the test."""
         self._seconds[int(due_s)][int(log(max(latency_s, LEAST_S) / LEAST_S) / _STEP)] += 1
 
     def fail(self, due_s: float) -> None:
-        """That message has failed."""
+        """Record a failure."""
         self._failed[int(due_s)] += 1
 
     def moments(self, most: int = 300, *, until_s: float = inf) -> list[Moment]:
-        """The seconds in their order, several together if there are more than `most`. `until_s`: the end of the
-        sending, which may shorten the last of them."""
+        """Return at most `most` intervals in order. `until_s` is the end of sending, which may shorten the last one."""
         if not (self._seconds or self._failed):
             return []
         last = max([*self._seconds, *self._failed])
@@ -53,7 +52,7 @@ class Timeline:
         return [self._moment(begin, width, until_s) for begin in range(0, last + 1, width)]
 
     def quarters(self) -> tuple[float, float]:
-        """The median latencies of the first and of the last quarter of the time, seconds."""
+        """Return the median latencies of the first and the last quarter of the test, in seconds."""
         moments = [moment.middle_s for moment in self.moments() if moment.middle_s]
         share = max(1, len(moments) // 4)
         return (median(moments[:share]), median(moments[-share:])) if moments else (0.0, 0.0)
@@ -69,7 +68,7 @@ class Timeline:
 
 
 def _at(counts: Counter[int], share: float) -> float:
-    """The latency at a percentile: the middle of its step."""
+    """Return the latency at a quantile, as the midpoint of its bucket."""
     left = ceil(counts.total() * share)
     for step, count in sorted(counts.items()):
         left -= count

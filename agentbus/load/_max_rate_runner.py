@@ -1,4 +1,4 @@
-"""Finds the highest rate at which a limit holds, by one test after another."""
+"""Run a series of load tests to find the highest rate that meets a latency limit."""
 
 from __future__ import annotations
 
@@ -20,44 +20,44 @@ from ._test_run import Plan, Progress, trial
 from ._thresholds import Condition
 
 GUESS_S = 1.0
-"""Seconds of sending as fast as possible, from which the search has its first rate."""
+"""The length of the initial test at full speed, from which the first rate is estimated, in seconds."""
 GUESS_WIDTH = 16
 SHARE = 0.75
-"""The first rate, as a share of that."""
+"""The first rate, as a share of the rate at full speed."""
 GUESSES_OF_EVENTS = (10.0, 100.0, 1000.0)
-"""Rates of events that are tried until the agents fall behind. At full speed, nothing would hold the sender back."""
+"""The event rates that are tried until the agents fall behind. At full speed, nothing would slow the sender down."""
 LOWEST = 1 / 50
 """The lowest rate that is tried, as a share of the first."""
 SPOILED = 10
-"""So many tests are repeated because other work on its machine has held the generator up; then they count."""
+"""The maximum number of tests that are repeated because other work on the machine delayed the generator."""
 SETTLE_S = 30.0
-"""Seconds that agents have to come back after an overload."""
+"""Seconds that agents get to recover from an overload."""
 ALONE = 10
-"""So many messages, one after another, show how long one takes that waits for no other."""
+"""The number of sequential messages that measure the latency without queueing."""
 GONE = LINK | {"NoResponders"}
-"""Errors where the agents or the broker are not there."""
+"""The errors that mean that the agents or the broker are unavailable."""
 BUSY = REFUSALS | GONE
-"""Errors of agents that are not back yet."""
+"""The errors that mean that the agents have not recovered yet."""
 AWAY = "the agents or the broker are gone"
 SWAMPED = "the agents still work at the events of the last test (begin with a lower --rate when they are done)"
 QUICK = 3
-"""So many answers in time, one after another, show that no other message waits."""
+"""The number of consecutive fast replies that show that the backlog is empty."""
 
 
 @dataclass(slots=True)
 class Finding:
-    """What a search has found.
+    """The result of a search for the highest rate.
 
     Attributes:
-        limit: what it was for.
-        held: the test of the highest rate at which the limit held; None: there is none.
-        failures: how many tests of that rate broke the limit before.
-        broke: the test of the lowest at which it broke, likewise.
-        alone_s: how long a message takes that waits for no other, if that is more than the limit; else 0.
-        guess: the test from which the search had its first rate; or the first one, if that was ended before its time.
-        spoiled: how many tests were repeated because the generator was held up.
-        interrupted: whether it was ended before its time.
-        obstacle: why it could not go on; empty if it could.
+        limit: the latency limit.
+        held: the test with the highest rate that met the limit, or None.
+        failures: the number of earlier tests at that rate that missed the limit.
+        broke: the test with the lowest rate that missed the limit, or None.
+        alone_s: the latency of a single message without queueing if it exceeds the limit, and otherwise 0.
+        guess: the test that gave the first rate, or the first test if it was interrupted.
+        spoiled: the number of tests that were repeated because the generator was delayed.
+        interrupted: whether the search was interrupted.
+        obstacle: why the search could not continue, or an empty string.
     """
 
     limit: Condition
@@ -72,28 +72,28 @@ class Finding:
 
     @property
     def rate(self) -> float:
-        """The highest rate: as it was measured; 0 if there is none."""
+        """The highest measured rate that met the limit, or 0."""
         return self.held.rate if self.held is not None else 0.0
 
 
 Begin = Callable[[Plan], None]
-"""Is told of each test before it."""
+"""Called before each test."""
 Step = Callable[[Found, bool], None]
-"""Is told of each test, and whether the limit held."""
+"""Called after each test, with its result and whether it met the limit."""
 
 
 class Finder:
-    """Searches.
+    """Runs tests at the rates that the search chooses, and lets the agents recover between the tests.
 
     Args:
-        make: makes a target for each test.
-        limit: the latency that a percentile may have.
-        plan: the least that each test lasts, and its messages under way.
-        names: of nodes, by epoch.
+        make: creates the target for each test.
+        limit: the allowed latency at a percentile.
+        plan: the minimum duration of each test, and its limit of messages in flight.
+        names: the node names by epoch.
         stop: ends the search at once.
-        begin: told of each test before it.
-        progress: told each second.
-        tell: told of each test.
+        begin: called before each test.
+        progress: called every second.
+        tell: called after each test.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Finder:
         self._tell = tell
 
     async def find(self, first: float | None = None) -> Finding:
-        """Searches from that rate on; None: from one that it finds out."""
+        """Search from the rate `first`. With None, estimate the first rate with an initial test."""
         finding = Finding(self._limit)
         if first is None:
             first = await self._guess(finding)
@@ -130,7 +130,7 @@ class Finder:
                 break
             held = self._holds(found)
             self._tell(found, held)
-            if held:  # each rate that is tried is above those that held
+            if held:  # Every new rate is above all rates that met the limit.
                 finding.held, finding.failures = found, search.failures
             elif found.spoiled and finding.spoiled < SPOILED:
                 finding.spoiled += 1
@@ -147,12 +147,12 @@ class Finder:
         return finding
 
     def _holds(self, found: Found) -> bool:
-        """Whether the agents kept the limit, at the rate that was asked for."""
+        """Return whether the agents met the limit at the requested rate."""
         one, limit = found.generator, self._limit
         return found.at(limit.percentile) <= limit.value >= found.target.behind_s and one.sent >= KEPT * one.due
 
     async def _guess(self, finding: Finding) -> float:
-        """The first rate; 0 if nothing is answered."""
+        """Estimate the first rate. Return 0 if no message succeeds."""
         target = self._make()
         if not target.answered:
             return await self._guess_events(finding)
@@ -163,7 +163,7 @@ class Finder:
         return SHARE * finding.guess.rate
 
     async def _guess_events(self, finding: Finding) -> float:
-        """The same for events. The rates rise in steps, so that no test leaves the agents a long backlog."""
+        """Estimate the first rate for events. The rate rises in steps, so that no test leaves a long backlog."""
         for rate in GUESSES_OF_EVENTS:
             plan = replace(self._plan, rate=steady(rate, GUESS_S), duration_s=GUESS_S)
             self._begin(plan)
@@ -191,10 +191,13 @@ class Finder:
         return await trial(self._make(), plan, self._names, self._stop, self._progress)
 
     async def _settle(self, found: Found) -> str:
-        """Waits until agents are quick again, so that the next test begins with an empty backlog. What was answered
-        does not wait any more, but agents may still work at what was given up. Returns the obstacle, if any."""
+        """Wait until the agents respond quickly again, so that the next test starts without a backlog.
+
+        Agents may still be working on requests that the generator has given up. Returns the reason why the search
+        cannot continue, or an empty string.
+        """
         after = found.generator
-        if not found.target.answered:  # the test has waited for them
+        if not found.target.answered:  # The test itself has waited for the subscribers.
             if found.target.gone or (not after.answered and GONE & after.failures.keys()):
                 return AWAY
             return SWAMPED if found.target.swamped else ""
@@ -209,15 +212,14 @@ class Finder:
                 there_s = time.monotonic()
             elif time.monotonic() - there_s >= min(self._plan.timeout_s, SETTLE_S / 2):
                 return AWAY
-            away = error in BUSY  # another error is an answer as any
+            away = error in BUSY  # Any other error counts as a reply.
             quick = quick + 1 if took_s <= quick_s and not away else 0
             if away:
                 await asyncio.sleep(0.1)
         return ""
 
     async def _alone_s(self) -> float:
-        """How long a message takes that waits for no other: the shortest of some. 0 if that is within the limit, or
-        not known."""
+        """Return the lowest latency of a few sequential messages, or 0 if it meets the limit or is unknown."""
         target, shortest_s = self._make(), inf
         for _ in range(ALONE):
             if self._stop.is_set() or not target.answered:
@@ -230,7 +232,7 @@ class Finder:
 
 
 async def _one(target: Target[Any]) -> tuple[float, str]:
-    """Sends one message: how long it takes, and the type of its error, if it fails."""
+    """Send one message. Return its latency, and the error type if it failed."""
     began_s, error = time.monotonic(), ""
     try:
         ended_s = await target.act(Sending(0, began_s, began_s))

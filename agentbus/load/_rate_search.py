@@ -1,6 +1,7 @@
-"""The search for the highest rate at which a limit holds: grows until the limit breaks, then halves the interval. Pure.
+"""Choose the rates in a search for the highest rate that meets a limit. This module does no I/O.
 
-A rate has broken the limit when it did so in each of `CHANCES` tests: a stall of a busy machine is no limit of agents.
+The rate grows until the limit is missed, and the interval is then bisected. A rate counts as too high only after
+`CHANCES` failed tests, because a stall on a busy machine says nothing about the agents.
 """
 
 from __future__ import annotations
@@ -9,34 +10,36 @@ from math import ceil, inf
 
 GROWTH = 1.6
 FINE = 0.05
-"""The search ends when the interval is so small, as a share of the rate."""
+"""The search ends when the interval is smaller than this share of the rate."""
 BEYOND = 10
-"""So many messages have to be later than a percentile, for it to be known."""
+"""The number of samples above a percentile that are needed to estimate it."""
 LEAST = 0.05
-"""Messages a second: lower rates are not tried."""
+"""The lowest rate that is tried, in messages per second."""
 CHANCES = 3
-"""Tests of a rate before it counts as too high."""
+"""The number of failed tests after which a rate counts as too high."""
 
 
 def messages_for(percentile: float) -> int:
-    """How many messages it takes to know a percentile: 1000 for the 99th, 10,000 for 99.9. 1000 for the greatest
-    latency, which is never known."""
+    """Return the number of messages that are needed to estimate a percentile.
+
+    This is 1,000 for p99 and 10,000 for p99.9. The maximum cannot be estimated, so 1,000 is used for it.
+    """
     share = 1 - percentile / 100 if percentile < 100 else 0.01
     return max(100, ceil(round(BEYOND / share, 6)))
 
 
 class Search:
-    """Tells which rate to try next.
+    """Chooses the next rate to test.
 
     Args:
         first: the first rate.
-        least: lower rates are not tried.
+        least: the lowest rate to try.
 
     Attributes:
-        rate: the rate to try; None: the search is over.
-        held: the highest rate at which the limit held; 0: there is none so far.
-        broke: the lowest at which it broke; infinite: there is none so far.
-        failures: how many tests of `rate` broke the limit.
+        rate: the rate to test next, or None when the search is over.
+        held: the highest rate that met the limit, or 0.
+        broke: the lowest rate that missed the limit, or infinity.
+        failures: the number of failed tests at `rate`.
     """
 
     def __init__(self, first: float, least: float = LEAST) -> None:
@@ -47,7 +50,7 @@ class Search:
         self.failures = 0
 
     def tell(self, held: bool) -> None:
-        """What came of `rate`."""
+        """Record whether the test at `rate` met the limit."""
         assert self.rate is not None, "the search is over"
         if held:
             self.held = max(self.held, self.rate)

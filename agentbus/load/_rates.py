@@ -1,4 +1,4 @@
-"""Rates of sending: which message is due when. Pure."""
+"""Send rates, which define when each message is due. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(k?)(?:/s)?")
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """Messages a second. A ramp goes evenly from the first rate to the last.
+    """A rate in messages per second, which changes linearly from `first` to `last`.
 
     Attributes:
-        first, last: at the begin and at the end.
-        duration_s: how long messages are due.
+        first, last: the rates at the start and at the end.
+        duration_s: the length of the schedule.
     """
 
     first: float
@@ -24,11 +24,11 @@ class Rate:
 
     @property
     def due(self) -> int:
-        """How many messages are due in all that time."""
+        """The total number of scheduled messages."""
         return max(1, int((self.first + self.last) / 2 * self.duration_s))
 
     def when_s(self, number: int) -> float:
-        """When a message is due, seconds after the begin. The first has number 0."""
+        """Return when a message is due, in seconds after the start. Messages are numbered from 0."""
         # The count after t seconds is first * t + slope / 2 * t**2. Solved for t in the form that also holds for a
         # slope of 0, and loses no digits near it.
         slope = (self.last - self.first) / self.duration_s
@@ -36,24 +36,26 @@ class Rate:
         return 2 * number / (self.first + root) if number else 0.0
 
     def at(self, since_begin_s: float) -> float:
-        """The rate at that time."""
+        """Return the rate at that time."""
         share = min(1.0, max(0.0, since_begin_s / self.duration_s))
         return self.first + (self.last - self.first) * share
 
 
 def steady(rate: float, duration_s: float) -> Rate:
-    """The same rate all the time."""
+    """Return a constant rate."""
     return Rate(rate, rate, duration_s)
 
 
 def shown(rate: float) -> str:
-    """A rate for people."""
+    """Format a rate for display."""
     return f"{rate:,.0f}" if rate >= 1000 or rate == int(rate) else f"{rate:.1f}" if rate >= 1 else f"{rate:.2g}"
 
 
 def read_rate(text: str) -> tuple[float, float] | None:
-    """The first and the last rate that a text says: ``500``, ``100..5000``, ``2k``. None for ``max``: as fast as
-    possible. Raises ValueError, with what to write."""
+    """Parse ``500``, ``100..5000`` or ``2k`` into the first and the last rate.
+
+    Returns None for ``max``, which means as fast as possible. Raises `ValueError` with examples.
+    """
     if text.strip().casefold() == "max":
         return None
     found = [_RATE.fullmatch(each.strip().casefold()) for each in text.split("..")]

@@ -1,4 +1,4 @@
-"""What load tests tell: tables, lines, and a page with charts."""
+"""Present the results of a load test as tables, lines of text and an HTML page."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from ._thresholds import Condition
 
 
 def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[str, Latencies] | None = None) -> Table:
-    """The latencies by percentile.
+    """Build the table of latencies by percentile.
 
     Args:
-        since_due: from when each message was due.
-        since_sent: from when it was sent; None: there was no schedule.
+        since_due: the latencies measured from the scheduled send time.
+        since_sent: the latencies measured from the actual send time, or None if there was no schedule.
         more: further rows, by their heading.
     """
     table = Table("latency, ms", *(f"p{percentile:g}" for percentile in PERCENTILES), "max")
@@ -39,7 +39,7 @@ def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[
 
 
 def show(console: Console, found: Found, *, judged: bool = True) -> None:
-    """Prints the results of a test of agents; with who was the limit, if that is `judged`."""
+    """Print the results of a test. If `judged` is true, also name the bottleneck."""
     one, target = found.generator, found.target
     tables = [latencies(one.since_due, one.since_sent if found.scheduled else None, more=target.more)]
     if found.nodes:
@@ -76,14 +76,14 @@ def _lines(found: Found) -> Iterator[str]:
 
 
 def measured(limit: Condition, found: Found) -> str:
-    """What a test of a search has measured of the limit. Agents that are further behind with events break it, too."""
+    """Describe a test's result for the limit. An event backlog that exceeds the limit is mentioned, too."""
     behind_s = found.target.behind_s
     behind = f", and the agents were {behind_s * 1e3:,.0f} ms behind" if behind_s > limit.value else ""
     return f"{limit.told(found)}{behind}"
 
 
 def told(finding: Finding) -> list[str]:
-    """What a search has found, in lines."""
+    """Describe the result of a search as lines of text."""
     limit, held, broke = finding.limit, finding.held, finding.broke
     lines: list[str] = []
     if held is not None:
@@ -114,7 +114,7 @@ def told(finding: Finding) -> list[str]:
 
 
 def page(found: Found, lines: list[str]) -> str:
-    """A self-contained page of HTML. `lines` stand at its top."""
+    """Build a self-contained HTML page, with `lines` at the top."""
     one, target = found.generator, found.target
     moments = one.timeline.moments(until_s=one.took_s)
     seconds = moments[0].seconds if moments else 1

@@ -1,4 +1,4 @@
-"""What a test of agents has found."""
+"""The result of one load test."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from ._latency import Latencies
 from ._targets import Target
 
 NOT_HANDLED = "NotHandled"
-"""Among the types of errors: events that the broker has got, and that were not handled."""
+"""The error type for events that reached the broker but were not handled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """A test's results.
+    """The measurements of one test, and the figures derived from them.
 
     Attributes:
-        asked: what was asked for, in words.
-        scheduled: whether there was a rate.
-        generator: has the counts and latencies.
-        target: has the nodes that answered.
+        asked: a description of the requested load.
+        scheduled: whether the test had a fixed rate.
+        generator: holds the counts and latencies.
+        target: holds the counts per node.
         broker: round trips to the broker.
-        names: of nodes, by their epoch.
-        interrupted: whether it was ended before its time.
-        cut: whether its sending was: by that, or because the limit could not hold any more.
-        judged: the percentile by which it is judged, and the latency that it may have, if there is a limit.
+        names: the node names by epoch.
+        interrupted: whether the test was interrupted.
+        cut: whether sending ended early, because of an interruption or because the limit could not be met any more.
+        judged: the percentile by which the test is judged, and the allowed latency if there is a limit.
     """
 
     asked: str
@@ -44,17 +44,17 @@ class Found:
 
     @property
     def succeeded(self) -> int:
-        """Messages that came to a good end."""
+        """The number of successful messages."""
         return self.generator.answered - self.target.unhandled
 
     @property
     def failed(self) -> int:
-        """Messages that came to another end."""
+        """The number of failed messages."""
         return self.generator.failures.total() + self.target.unhandled
 
     @property
     def failures(self) -> dict[str, tuple[int, str]]:
-        """How many failed of each kind, and why one did; the most frequent first."""
+        """The count and an example message for each kind of failure, most frequent first."""
         one, target = self.generator, self.target
         found = {kind: (count, one.said[kind]) for kind, count in one.failures.items()}
         if target.unhandled:
@@ -68,17 +68,17 @@ class Found:
 
     @property
     def rate(self) -> float:
-        """Messages a second that came to a good end, to the last of them."""
+        """The successful messages per second, measured up to the last success."""
         one = self.generator
         return self.succeeded / max(1e-9, one.took_s, one.last_s - one.start_s)
 
     @property
     def errors(self) -> float:
-        """The share that failed."""
+        """The share of messages that failed."""
         return self.failed / max(1, self.succeeded + self.failed)
 
     def at(self, percentile: float) -> float:
-        """The latency at a percentile, seconds. A message that failed is later than any other."""
+        """Return the latency at a percentile, in seconds. A failed message counts as infinitely slow."""
         good = self.succeeded
         place = percentile / 100 * (good + self.failed)
         if place > good or not good:
@@ -87,7 +87,7 @@ class Found:
 
     @property
     def limit(self) -> Limit:
-        """What held the test back."""
+        """The bottleneck of the test."""
         percentile, limit_s = self.judged
         one, target = self.generator, self.target
         latency_s = self.at(percentile)
@@ -111,17 +111,17 @@ class Found:
 
     @property
     def short(self) -> bool:
-        """Whether the generator sent less than it was to, though nothing ended the test."""
+        """Whether the generator sent too few messages although the test ran to its end."""
         return not self.cut and self.generator.sent < KEPT * self.generator.due
 
     @property
     def spoiled(self) -> bool:
-        """Whether other work on its machine has held the generator up: then it says nothing of the agents."""
+        """Whether other work on the machine delayed the generator, so that the test says nothing about the agents."""
         return self.limit.who == "generator" and self.generator.strain.processor < FULL
 
     @property
     def nodes(self) -> dict[str, tuple[int, int]]:
-        """Answers and errors of each node that answered, by its name."""
+        """The numbers of replies and errors, by node name."""
         answered, failed = dict[Any, int](self.target.nodes), dict[Any, int](self.target.troubled)
         names = {self._name(node): node for node in (*answered, *failed)}
         return {name: (answered.get(names[name], 0), failed.get(names[name], 0)) for name in sorted(names)}
@@ -130,7 +130,7 @@ class Found:
         return node if isinstance(node, str) else self.names.get(node, f"a node that began with {node:x}")
 
     def document(self) -> dict[str, Any]:
-        """Everything, for JSON."""
+        """Return all results for JSON output."""
         one, limit = self.generator, self.limit
         return {
             "asked": self.asked,

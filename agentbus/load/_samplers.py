@@ -1,4 +1,4 @@
-"""What looks at something again and again beside the load."""
+"""Background samplers for the generator's CPU usage, its event loop lag and the broker's round trip."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from ._latency import Latencies
 
 PERIOD_S = 0.05
 GRAIN_S = 0.002
-"""What an event loop's timer may be late without anything being wrong, seconds."""
+"""The normal inaccuracy of an event loop timer, in seconds."""
 
 
 class Watch(ABC):
-    """Looks within ``async with``."""
+    """Runs a sampling task for the duration of an ``async with`` block."""
 
     def __init__(self) -> None:
         self._task: asyncio.Task[None] | None = None
 
     @abstractmethod
     async def _look(self) -> None:
-        """Looks each `PERIOD_S`, until it is cancelled."""
+        """Take a sample every `PERIOD_S` until the task is cancelled."""
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._look(), name=f"load: {type(self).__name__.lower()}")
@@ -42,10 +42,10 @@ class Watch(ABC):
 
 
 class Pings(Watch):
-    """Pings the broker, within ``async with``.
+    """Measures the broker's round trip for the duration of an ``async with`` block.
 
     Attributes:
-        trips: how long it took to answer. A broker that is away gives none.
+        trips: the round-trip times. Nothing is recorded while the broker is unavailable.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -63,10 +63,10 @@ class Pings(Watch):
 
 
 class Strain(Watch):
-    """Watches this process, within ``async with``.
+    """Measures this process's CPU usage and event loop lag for the duration of an ``async with`` block.
 
     Attributes:
-        lags_s: how late the loop was, each `PERIOD_S`; seconds.
+        lags_s: the event loop lag in seconds, sampled every `PERIOD_S`.
     """
 
     def __init__(self) -> None:
@@ -85,12 +85,12 @@ class Strain(Watch):
         return max(0.0, time.monotonic() - self._due - GRAIN_S)
 
     def processor(self) -> float:
-        """The share of one processor's time that the process has used since this was made, 0 to 1 and above."""
+        """Return the share of one CPU core that the process has used since the sampler was created. It can exceed 1."""
         began_s, used_s = self._began
         return (_processor_s() - used_s) / max(1e-9, time.monotonic() - began_s)
 
     def lag_s(self) -> float:
-        """The 99th percentile of the loop's lags, seconds."""
+        """Return the 99th percentile of the event loop lag, in seconds."""
         lags = sorted([*self.lags_s, self._late_s()])
         return lags[min(len(lags) - 1, int(len(lags) * 0.99))]
 

@@ -1,7 +1,7 @@
-"""Sending by a schedule: each message is due at its time, whatever happened to those before it.
+"""Open-loop scheduling, in which each message is due at a fixed time regardless of earlier messages.
 
-A late message is sent at once, and late ones are never left out: what the delay cost is in their latencies. What is
-still unsent half a second after the time is over is counted.
+A late message is sent at once and never skipped, so its latency includes the delay. Messages that are still unsent half
+a second after the end of the schedule are only counted.
 """
 
 from __future__ import annotations
@@ -16,17 +16,18 @@ from typing import Any, Self
 from ._rates import Rate
 
 BREATH_S = 0.001
-"""For how long late messages are sent in a row before others get the event loop, seconds."""
+"""Seconds for which late messages are sent back to back before yielding to the event loop."""
 GRACE_S = 0.5
-"""For how long what is late is still sent when the time is over, seconds."""
+"""Seconds after the end of the schedule during which late messages are still sent."""
 SendDue = Callable[[int, float], Coroutine[Any, Any, None]]
-"""Sends message number i, which was due at that time of the monotonic clock."""
+"""Sends a message, given its number and its due time on the monotonic clock."""
 
 
 class Alarm:
-    """Wakes at a time, to some tens of microseconds: event loops round to a millisecond, more than an answer takes.
+    """A timer that is accurate to tens of microseconds.
 
-    Uses the process's interval timer (SIGALRM), so there is one in a process, in its main thread.
+    Event loop timers round to a millisecond, which is longer than a typical reply takes. This timer uses SIGALRM, so a
+    process can have only one, in its main thread.
     """
 
     def __init__(self) -> None:
@@ -46,7 +47,7 @@ class Alarm:
             self._waiter.set_result(None)
 
     async def until(self, when_s: float) -> None:
-        """Returns at `when_s` of the monotonic clock, never before."""
+        """Wait until `when_s` on the monotonic clock. It never returns early."""
         while (delay := when_s - time.monotonic()) > 0:
             self._waiter = self._loop.create_future()
             signal.setitimer(signal.ITIMER_REAL, max(delay, 1e-5))
@@ -54,10 +55,10 @@ class Alarm:
 
 
 async def by_schedule(send: SendDue, rate: Rate, *, start_s: float) -> tuple[int, int]:
-    """Sends at a rate, from `start_s` of the monotonic clock on. Returns when its time is over.
+    """Send at a rate, from `start_s` on the monotonic clock until the schedule ends.
 
     Returns:
-        How many were due in that time, and how many were sent in it and `GRACE_S`.
+        The number of messages that were due, and the number that were sent before `GRACE_S` ran out.
     """
     due = rate.due
     sent, turn_s = 0, start_s
@@ -81,10 +82,10 @@ async def by_schedule(send: SendDue, rate: Rate, *, start_s: float) -> tuple[int
 
 
 async def as_fast_as_possible(send: SendDue, *, width: int, start_s: float, duration_s: float) -> int:
-    """Sends for a time, `width` under way at once; what is sent is due when it is sent.
+    """Send for a fixed time with `width` messages in flight. Each message is due at the moment it is sent.
 
     Returns:
-        How many were sent.
+        The number of messages sent.
     """
     sent, turn_s = 0, start_s
     end = start_s + duration_s

@@ -1,4 +1,4 @@
-"""What became of the events of a test, by the statistics of the behaviors that hear them. Pure."""
+"""Derive the outcome of a test's events from the statistics of their subscribers. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 
 class Heard(NamedTuple):
-    """What one agent's behavior has done so far, on one node.
+    """The counters of one subscribing behavior on one node.
 
     Attributes:
-        node: names the node and the behavior.
-        group: the behaviors of one group share the events, and each group gets all of them.
-        handled, failed, dropped: its counts. Each attempt at a durable event counts.
-        given_up: events that it has not handled, and will not try again.
+        node: a label that names the node and the behavior.
+        group: the behavior's group. Every group receives all events, and its members share them.
+        handled, failed, dropped: the counts. Every delivery attempt of a durable event counts.
+        given_up: the number of events that were not handled and will not be retried.
     """
 
     node: str
@@ -26,11 +26,11 @@ class Heard(NamedTuple):
 
     @property
     def tried(self) -> int:
-        """How many events do not wait for a first attempt any more."""
+        """The number of events that have had their first attempt."""
         return self.handled + self.failed + self.dropped
 
     def since(self, was: Heard) -> Heard:
-        """What it has done since those counts; all, if its node has started again meanwhile."""
+        """Return the change since earlier counts, or the full counts if the node has restarted."""
         if self.tried < was.tried:
             return self
         counts = self.handled - was.handled, self.failed - was.failed, self.dropped - was.dropped
@@ -38,14 +38,16 @@ class Heard(NamedTuple):
 
 
 class Hearers:
-    """The behaviors that hear the events of one test. The group with the fewest counts; one that begins later doesn't.
+    """Tracks the progress of the subscribers during one test.
+
+    The slowest group determines the result. A group that appears after the start is ignored.
 
     Args:
-        before: their statistics at the begin; empty if there are none.
+        before: the statistics at the start, which may be empty.
 
     Attributes:
-        done: what each has done since the begin, as it has last told.
-        silent: those that were missing in the last look.
+        done: each subscriber's counts since the start, according to its latest report.
+        silent: the subscribers that were missing from the latest poll.
     """
 
     def __init__(self, before: Sequence[Heard]) -> None:
@@ -55,7 +57,7 @@ class Hearers:
         self.silent: list[str] = []
 
     def look(self, told: Sequence[Heard]) -> bool:
-        """Takes their present statistics. Returns whether one has done more."""
+        """Update the statistics, and return whether any subscriber has made progress."""
         done = {now.node: now.since(self._before.get(now.node, Heard(now.node, now.group))) for now in told}
         moved = any(heard.tried and heard != self.done.get(node) for node, heard in done.items())
         self.done |= done
@@ -63,19 +65,19 @@ class Hearers:
         return moved
 
     def waiting(self, sent: int) -> int:
-        """How many of the events wait for a first attempt, as far as that is known."""
+        """Return the number of events that are known to wait for their first attempt."""
         return self._missing(sent, lambda heard: heard.tried)
 
     def open(self, sent: int) -> int:
-        """How many have come to no end: they wait for an attempt, or were lost."""
+        """Return the number of events that wait for an attempt or were lost."""
         return self._missing(sent, lambda heard: heard.handled + heard.given_up)
 
     def unhandled(self, sent: int) -> int:
-        """How many are open, or were given up."""
+        """Return the number of events that are open or were given up."""
         return self._missing(sent, lambda heard: heard.handled)
 
     def behind_s(self, sent: int, took_s: float) -> float:
-        """Seconds that the waiting events take at the rate of the others, which took `took_s`."""
+        """Estimate the seconds needed for the waiting events, given that the other events took `took_s`."""
         waiting = self.waiting(sent)
         return waiting * took_s / max(1, sent - waiting)
 

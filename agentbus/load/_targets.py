@@ -1,4 +1,4 @@
-"""What is sent in a load test, and when a message has come to its good end."""
+"""Load test targets for requests. A target defines how a message is sent, and when it counts as successful."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ if TYPE_CHECKING:
 
 
 class Answerers:
-    """Counts answers by node, within ``with``. Other nodes and programs pay nothing for it.
+    """Counts replies by node during a ``with`` block, using the epoch in each reply frame.
+
+    It wraps a method of this node only, so other nodes and programs have no overhead.
 
     Args:
-        bus: hears the answers.
-        reply: their type.
+        bus: the bus that receives the replies.
+        reply: the type of the replies.
 
     Attributes:
-        answered, failed: answers and errors, by the epoch of the node.
+        answered, failed: the numbers of replies and errors, by the epoch of the node.
     """
 
     def __init__(self, bus: Bus, reply: str) -> None:
@@ -49,7 +51,7 @@ class Answerers:
 
         def answered(frame: Frame, key: bytes = b"") -> int:
             if frame.type in (self._reply, FAILURE_TYPE):
-                calls = map(self._calls.get, frame.answers)  # an answer for which nobody waits does not count
+                calls = map(self._calls.get, frame.answers)  # Replies that nobody awaits do not count.
                 if wanted := sum(call is not None and not call.future.done() for call in calls):
                     (self.answered if frame.type == self._reply else self.failed)[frame.epoch] += wanted
             return hand_on(frame, key)
@@ -58,36 +60,36 @@ class Answerers:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        del self._calls.answered  # that of the class is in force again
+        del self._calls.answered  # This restores the method of the class.
 
 
 M = TypeVar("M")
 LONGEST_S = 86400.0
-"""Seconds for a whole answer in parts: what counts is the time without a part."""
+"""The time limit for a complete streaming reply. In practice, only the wait for the next chunk is limited."""
 Messages = Callable[[int], M]
-"""The message of a number."""
+"""Returns the message for a message number."""
 
 
 class Target(ABC, Generic[M]):
-    """One test's. Each test needs a new one.
+    """Sends the messages of one test, and collects the results per node. Each test needs a new target.
 
     Args:
-        node: sends.
-        messages: what.
+        node: the node that sends the messages.
+        messages: builds the messages.
 
     Attributes:
-        what: a word for the messages.
-        measured: what the latencies end with.
-        inline: whether messages are sent one after another, because there is nothing to wait for.
-        answered: whether there are answers.
-        nodes: good ends by node: its name, or its epoch; `troubled`: errors likewise.
+        what: the name of this kind of message, for reports.
+        measured: the moment at which the latency ends, for reports.
+        inline: whether messages are sent sequentially, because there is no reply to wait for.
+        answered: whether the messages have replies.
+        nodes: the successes by node name or epoch. `troubled` holds the errors in the same way.
         more: further latencies, by their heading.
-        waiting: events that waited at the agents when the last one had been sent; `behind_s`: the seconds that the
+        waiting: the number of events that were queued at the agents when sending ended. `behind_s` is the time that the
             agents need for them.
-        unhandled: events that the broker has got, and that no handler has brought to a good end.
-        gone: the behaviors that told nothing at the end, while events were missing.
-        swamped: whether the agents were still at work when the test waited for them no more.
-        dropped: messages that full mailboxes gave up.
+        unhandled: the number of events that reached the broker but were not handled successfully.
+        gone: the behaviors that stopped reporting while events were missing.
+        swamped: whether the agents were still working when the test stopped waiting.
+        dropped: the number of messages that full mailboxes dropped.
     """
 
     what = "requests"
@@ -108,13 +110,13 @@ class Target(ABC, Generic[M]):
 
     @abstractmethod
     async def act(self, sending: Sending) -> float | None:
-        """Sends a message. Returns when it has come to its good end: the time, if that was earlier."""
+        """Send a message and return once it has succeeded. Return the completion time if that was earlier."""
 
     async def begin(self, generator: Generator) -> None:
-        """The test begins, by this generator."""
+        """Called when the test starts."""
 
     async def end(self, stop: asyncio.Event) -> None:
-        """The test has ended. Called once, however it ended. If `stop` is set, nobody wants to wait any more."""
+        """Called exactly once when the test ends, for any reason. If `stop` is set, it must not wait."""
 
     @property
     def facts(self) -> dict[str, float]:
@@ -123,13 +125,13 @@ class Target(ABC, Generic[M]):
 
 
 class Requests(Target[Message]):
-    """Requests with one answer.
+    """Sends requests that have a single reply.
 
     Args:
         node, messages: see `Target`.
-        reply: the type of the answers.
-        agent: who is asked; empty for any.
-        timeout_s: the longest wait for an answer.
+        reply: the type of the replies.
+        agent: the agent to ask, or an empty string for any agent.
+        timeout_s: the longest wait for a reply.
     """
 
     def __init__(
@@ -154,10 +156,11 @@ class Requests(Target[Message]):
 
 
 class Parts(Target[Message]):
-    """Requests that are answered in parts. Latencies are those of the first part. Arguments as for `Requests`.
+    """Sends requests that have streaming replies. The latency ends with the first chunk.
 
-    A reply may be endless. So a reply that is still open `timeout_s` after the end of the test is left, and counts as a
-    success. Outside of a test, a reply is left after its first part.
+    The arguments are the same as for `Requests`. A reply may be endless, so a reply that is still open `timeout_s`
+    after the end of the test is closed, and counts as a success. Outside a test, a reply is closed after its first
+    chunk.
     """
 
     what = "requests with answers in parts"
@@ -200,7 +203,7 @@ class Parts(Target[Message]):
             async with cutoff, Answer(port, self._reply, lambda: None, ask) as answer:
                 async for _ in answer:
                     last_s = self._last_s = time.monotonic()
-                    if not count:  # until then, the time without a part is the limit
+                    if not count:  # Before the first chunk, only the idle timeout applies.
                         first_s = last_s
                         cutoff.reschedule(port.bus.loop.time() + until_s - first_s)
                     count += 1
@@ -230,12 +233,12 @@ class Parts(Target[Message]):
 
 
 class Plain(Target[object]):
-    """Requests in JSON, to services of other frameworks.
+    """Sends JSON requests to services of other frameworks.
 
     Args:
-        node, messages: see `Target`; the messages are JSON values.
-        subject: where they are asked.
-        timeout_s: the longest wait for an answer.
+        node, messages: see `Target`. The messages are JSON values.
+        subject: the subject of the requests.
+        timeout_s: the longest wait for a reply.
     """
 
     def __init__(self, node: Node, messages: Messages[object], subject: str, timeout_s: float) -> None:

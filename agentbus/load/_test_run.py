@@ -1,4 +1,4 @@
-"""One test of agents: sends for a while, and waits for the ends."""
+"""Run one load test: send for the planned time, and then wait for the outstanding messages."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ WATCH_S = 0.02
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What one test sends.
+    """The settings of one test.
 
     Attributes:
-        rate: messages a second; None: as fast as possible.
+        rate: the send rate, or None to send as fast as possible.
         duration_s: seconds of sending.
-        in_flight: how many messages are under way at most; without a rate, always.
-        percentile: by which the test is judged, and `limit_s`, the latency that it may have; None: any.
-        most_late: the test ends as soon as more messages are later than the limit.
-        timeout_s: a search ends when agents or broker are away for so long.
+        in_flight: the maximum number of unfinished messages. Without a rate, this many are always in flight.
+        percentile: the percentile by which the test is judged. `limit_s` is the allowed latency, or None.
+        most_late: the test ends as soon as more than this many messages have exceeded the limit.
+        timeout_s: a search ends if the agents or the broker are unavailable for this long.
     """
 
     rate: Rate | None
@@ -45,7 +45,7 @@ class Plan:
 
     @property
     def asked(self) -> str:
-        """In words."""
+        """A description of the requested load."""
         if self.rate is None:
             return f"as fast as possible, {self.in_flight} under way"
         first, last = shown(self.rate.first), shown(self.rate.last)
@@ -53,20 +53,20 @@ class Plan:
 
 
 Progress = Callable[[Generator, float], None]
-"""Is told each second how the test goes: its generator, and the seconds since the begin."""
+"""Called every second with the generator and the seconds since the start."""
 
 
 async def trial(
     target: Target[Any], plan: Plan, names: Mapping[int, str], stop: asyncio.Event, progress: Progress
 ) -> Found:
-    """Runs one test.
+    """Run one test.
 
     Args:
-        target: what is sent.
-        plan: how.
-        names: of nodes, by epoch.
-        stop: ends the test at once: nothing more is sent, and agents hear that nobody waits for what is under way.
-        progress: told each second.
+        target: sends the messages.
+        plan: the rate, duration and limits.
+        names: the node names by epoch.
+        stop: ends the test at once. Nothing more is sent, and the requests in flight are cancelled.
+        progress: called every second.
     """
     generator = Generator(target.act, in_flight=plan.in_flight)
     if plan.limit_s is not None:
@@ -117,7 +117,7 @@ async def _tell(generator: Generator, progress: Progress) -> None:
 
 
 async def _watch(generator: Generator, plan: Plan, sending: asyncio.Task[None]) -> None:
-    """Ends the sending as soon as the limit can't hold any more."""
+    """Stop sending as soon as the limit cannot be met any more."""
     while plan.most_late is not None and not sending.done():
         await asyncio.sleep(WATCH_S)
         if generator.late > plan.most_late:

@@ -1,4 +1,4 @@
-"""What a load test is held to: ``p99>50ms``, ``errors>1%``, ``rate<480``. Pure."""
+"""Parse and evaluate load test conditions such as ``p99>50ms``, ``errors>1%`` and ``rate<480``."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ WRITE = "p99>50ms, max>1s, errors>1% or rate<480"
 
 
 class Measured(Protocol):
-    """What a test has found."""
+    """The figures of a test that a condition can refer to."""
 
     @property
     def rate(self) -> float:
-        """Messages a second that came to a good end."""
+        """The successful messages per second."""
         ...
 
     @property
     def errors(self) -> float:
-        """The share that failed, 0 to 1."""
+        """The share of messages that failed, from 0 to 1."""
         ...
 
     def at(self, percentile: float) -> float:
-        """The latency at a percentile, seconds. A message that failed is later than any other."""
+        """Return the latency at a percentile, in seconds. A failed message counts as infinitely slow."""
         ...
 
 
@@ -45,8 +45,8 @@ class Condition:
     Attributes:
         measure: ``p99``, ``max``, ``errors`` or ``rate``.
         test: ``>``, ``<``, ``>=`` or ``<=``.
-        value: in seconds, as a share, or in messages a second.
-        text: as it was written.
+        value: the threshold, in seconds, as a share, or in messages per second.
+        text: the condition as the user wrote it.
     """
 
     measure: str
@@ -56,21 +56,21 @@ class Condition:
 
     @property
     def percentile(self) -> float:
-        """Of a latency, else 0."""
+        """The percentile of a latency condition, and otherwise 0."""
         return 100.0 if self.measure == "max" else float(self.measure[1:]) if self.measure[0] == "p" else 0.0
 
     def of(self, found: Measured) -> float:
-        """What was measured."""
+        """Return the measured value."""
         if self.measure == "errors":
             return found.errors
         return found.rate if self.measure == "rate" else found.at(self.percentile)
 
     def holds(self, found: Measured) -> bool:
-        """Whether the comparison is true."""
+        """Return whether the comparison is true."""
         return _TESTS[self.test](self.of(found), self.value)
 
     def told(self, found: Measured) -> str:
-        """The measure as a person reads it."""
+        """Describe the measured value for display."""
         value = self.of(found)
         if self.measure == "errors":
             return f"errors are {value:.2%}"
@@ -80,7 +80,7 @@ class Condition:
 
 
 def read_condition(text: str) -> Condition:
-    """A condition under which a test fails. Raises ValueError, with what to write."""
+    """Parse a failure condition. Raises `ValueError` with examples."""
     found = _FORM.fullmatch(text.strip().replace("==", "="))
     if found is None or found[2] == "=":
         raise ValueError(f"{text!r} is no condition: write {WRITE}, between quotes")
@@ -88,7 +88,7 @@ def read_condition(text: str) -> Condition:
 
 
 def read_limit(text: str) -> Condition:
-    """The limit of a search: the latency that a percentile may have. Raises ValueError, with what to write."""
+    """Parse the latency limit of a search. Raises `ValueError` with an example."""
     found = _FORM.fullmatch(text.strip().replace("==", "="))
     if found is None or found[1] in ("errors", "rate") or found[2] in (">", ">="):
         raise ValueError(f"{text!r} is no limit: write the latency that a percentile may have, as p99=50ms")

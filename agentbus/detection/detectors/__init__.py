@@ -1,10 +1,10 @@
-"""Streaming detectors: each scores a record, then learns it, and can be carried elsewhere as bytes.
+"""Streaming anomaly detectors. Each scores a record, then learns from it, and can save its state as bytes.
 
     detector = make("default")
-    score = detector.score(timestamp_s, value)      # 0 as expected, to 1
+    score = detector.score(timestamp_s, value)      # from 0 (normal) to 1
     elsewhere.restore(detector.snapshot())
 
-`model` says what a detector is and promises, `catalog` which there are.
+`Detector` is the common interface, and `DETECTORS` lists the built-in detectors.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The detectors by name."""
+"""Create the built-in detectors by name."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ DETECTORS: Mapping[str, Callable[[], Detector]] = MappingProxyType(
         "river-gaussian": gaussian,
     }
 )
-"""Name and factory of each."""
+"""The factory of each built-in detector, by name."""
 OF_SEVERAL = frozenset({"half-space-trees"})
-"""Those that look at all values of a record together."""
+"""The multivariate detectors, which score all values of a record together."""
 
 
 def make(name: str, values: int = 1) -> Detector:
-    """Makes the detector of that name, for records of so many values. A detector of one number is made for each value.
+    """Create the named detector for records with `values` values. A univariate detector is created per value.
 
     Raises:
-        UnknownDetector: there is none.
-        ExtraMissing: it needs a package that isn't installed.
+        UnknownDetector: no detector has that name.
+        ExtraMissing: the detector needs a package that is not installed.
     """
     factory = DETECTORS.get(name)
     if factory is None:

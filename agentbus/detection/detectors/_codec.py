@@ -1,8 +1,9 @@
-"""How a detector's state is encoded: explicit, versioned, and the same bytes for the same state on every machine.
+"""The snapshot format of detectors. It is versioned, and equal states give equal bytes on every machine.
 
-A snapshot is ``"ABDS"``, the detector's name (its length in one byte), the version of its layout (one byte), the
-length of the body and its CRC-32 (four bytes each), and the body: numbers in the detector's own order, all little
-endian, floats as IEEE 754 doubles. Nothing names a Python type, so nothing is ever unpickled.
+A snapshot consists of ``"ABDS"``, the length (one byte) and name of the detector, the layout version (one byte), the
+length and CRC-32 of the body (four bytes each), and the body. The body holds numbers in an order that the detector
+defines. All numbers are little-endian, and floats are IEEE 754 doubles. The format names no Python types, so nothing is
+ever unpickled.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from typing import TypeVar
 from ._model import SnapshotInvalid
 
 MAGIC = b"ABDS"
-_REMEDY = "restore an earlier snapshot, or begin anew and give it the records from the start"
+_REMEDY = "restore an earlier snapshot, or create a new detector and replay the records from the start"
 _HEAD = struct.Struct("<BII")
 
 N = TypeVar("N", int, float)
 
 
 class Writer:
-    """Writes a body."""
+    """Builds a snapshot field by field."""
 
     def __init__(self, name: str, version: int) -> None:
         self._name = name.encode()
@@ -32,44 +33,44 @@ class Writer:
         self._parts: list[bytes] = []
 
     def whole(self, *values: int) -> None:
-        """Whole numbers, of 64 bits each."""
+        """Write 64-bit integers."""
         self._parts.append(struct.pack(f"<{len(values)}q", *values))
 
     def real(self, *values: float) -> None:
-        """Floats."""
+        """Write floats."""
         self._parts.append(struct.pack(f"<{len(values)}d", *values))
 
     def reals(self, values: Sequence[float]) -> None:
-        """How many floats, and they."""
+        """Write the count, then the floats."""
         self.whole(len(values))
         self._parts.append(_little(array("d", values)))
 
     def counts(self, values: Sequence[int]) -> None:
-        """How many small numbers, 0 to 65,535, and they, in two bytes each."""
+        """Write the count, then the integers (0 to 65,535) in two bytes each."""
         self.whole(len(values))
         self._parts.append(_little(array("H", values)))
 
     def raw(self, value: bytes) -> None:
-        """How many bytes, and they."""
+        """Write the length, then the bytes."""
         self.whole(len(value))
         self._parts.append(value)
 
     def text(self, value: str) -> None:
-        """A text."""
+        """Write a string as UTF-8."""
         self.raw(value.encode())
 
     def done(self) -> bytes:
-        """The snapshot."""
+        """Return the finished snapshot."""
         body = b"".join(self._parts)
         head = _HEAD.pack(self._version, len(body), zlib.crc32(body))
         return b"".join((MAGIC, bytes((len(self._name),)), self._name, head, body))
 
 
 class Reader:
-    """Reads a body, in the order in which it was written.
+    """Reads the fields of a snapshot in the order in which they were written.
 
     Raises:
-        SnapshotInvalid: the bytes are not a whole snapshot of that detector in that version.
+        SnapshotInvalid: the bytes are not a complete snapshot of this detector and version.
     """
 
     def __init__(self, snapshot: bytes, name: str, version: int) -> None:
@@ -105,32 +106,32 @@ class Reader:
         return part
 
     def whole(self) -> int:
-        """A whole number."""
+        """Read a 64-bit integer."""
         return int.from_bytes(self._take(8), "little", signed=True)
 
     def real(self) -> float:
-        """A float."""
+        """Read a float."""
         value: float = struct.unpack("<d", self._take(8))[0]
         return value
 
     def reals(self) -> list[float]:
-        """Floats."""
+        """Read a list of floats."""
         return _read(array("d"), self._take(8 * self.whole()))
 
     def counts(self) -> list[int]:
-        """Small numbers."""
+        """Read a list of 16-bit integers."""
         return _read(array("H"), self._take(2 * self.whole()))
 
     def raw(self) -> bytes:
-        """Bytes."""
+        """Read a byte string."""
         return self._take(self.whole())
 
     def text(self) -> str:
-        """A text."""
+        """Read a UTF-8 string."""
         return self.raw().decode(errors="replace")
 
     def done(self) -> None:
-        """Nothing may be left."""
+        """Raise `SnapshotInvalid` if unread bytes remain."""
         if self._at != len(self._body):
             raise SnapshotInvalid(f"a snapshot of {self._name!r} that says more than it should: {_REMEDY}")
 

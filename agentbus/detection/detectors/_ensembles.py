@@ -1,7 +1,7 @@
-"""Several detectors as one: `Together` for one number, `EachValue` for records of several.
+"""Ensembles of detectors: `Together` for a single value, and `EachValue` for records with several values.
 
-Scores are combined as if the detectors were independent witnesses: ``1 - (1 - a)(1 - b)...``. An abnormality is told
-when it begins: after a score, the next `quiet` records score 0 unless they are worse.
+`Together` combines scores as if the detectors were independent: ``1 - (1 - a)(1 - b)...``. It reports an anomaly when
+the anomaly starts. After a score above 0, the next `quiet` records score 0 unless their score is higher.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
 from ._univariate_base import Single
 
 QUIET = 200
-"""Records."""
+"""The number of records after a score during which only higher scores are reported."""
 
 
 class Together(Single):
-    """Several detectors of one number.
+    """Combines several univariate detectors that score the same value.
 
     Args:
-        name: what the snapshot calls it.
+        name: the name stored in snapshots.
         parts: the detectors.
-        quiet: after a score, for so many records only higher scores are reported.
+        quiet: the number of records after a score during which only higher scores are reported.
     """
 
     def __init__(self, name: str, parts: Sequence[Single], quiet: int = QUIET) -> None:
@@ -36,7 +36,7 @@ class Together(Single):
         self._told = 0.0
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         expected = 1.0
         for part in self._parts:
             expected *= 1.0 - part.next(timestamp_s, x)
@@ -52,16 +52,16 @@ class Together(Single):
         return score
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return (self._quiet, *(each for part in self._parts for each in part.settings()))
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`. Of each part, how long its state is, and it."""
+        """Return the learned state. Each part contributes the length of its state, and then that state."""
         states = [part.state() for part in self._parts]
         return (self._left, self._told, *(each for state in states for each in (len(state), *state)))
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         left, told, *rest = state
         for part in self._parts:
             length = int(rest[0]) if rest else 0
@@ -73,10 +73,10 @@ class Together(Single):
 
 
 class EachValue:
-    """One detector for each value of a record; the greatest score is the record's.
+    """Runs one detector for each value of a record. The record's score is the highest of their scores.
 
     Args:
-        make: makes a detector of one number.
+        make: creates a univariate detector.
     """
 
     NAME = "each-value"
@@ -88,7 +88,7 @@ class EachValue:
         self._detectors: list[Detector] = []
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
-        """See `Detector.score`. A name that is missing is a NaN."""
+        """See `Detector.score`. A missing name is treated as NaN."""
         value = record_of(value)
         if isinstance(value, Mapping):
             if not self._detectors:
@@ -129,11 +129,14 @@ class EachValue:
 
 
 def default() -> Together:
-    """Out of the range seen, or many standard deviations from the recent mean."""
+    """Create the default detector. It flags values outside the observed range, or far from the recent mean."""
     return Together("default", (OutOfRange(), ZScore()))
 
 
 def best() -> Together:
-    """Out of the range seen, in any of three views: the value, its recent mean, how far both are from the usual at
-    this time of the day."""
+    """Create the most accurate built-in detector.
+
+    It flags a record if the value, its recent mean, or its distance from the usual value at this time of day leaves the
+    observed range.
+    """
     return Together("best", (OutOfRange(), MeanOutOfRange(), DayOutOfRange()))

@@ -1,9 +1,11 @@
-"""The exponentially weighted z-score: how many standard deviations from the mean, both of the recent past.
+"""The exponentially weighted z-score: the distance from the recent mean in recent standard deviations.
 
-``z = (x - mean) / sd`` scores ``z**2 / (z**2 + HALF**2)``: 1/2 at `HALF` standard deviations. The mean and the variance
-forget by `WEIGHT` a record; in the beginning all records count the same, so that the first ones weigh no more than
-others. References: S. W. Roberts, "Control chart tests based on geometric moving averages", Technometrics 1, 1959; the
-variance's recurrence: T. Finch, "Incremental calculation of weighted mean and variance", 2009.
+``z = (x - mean) / sd`` scores ``z**2 / (z**2 + HALF**2)``, which is 1/2 at `HALF` standard deviations. The newest
+record has the weight `WEIGHT` in the mean and the variance. At the start, all records are weighted equally, so that the
+first records do not dominate.
+
+References: S. W. Roberts, "Control chart tests based on geometric moving averages", Technometrics 1, 1959. The
+recurrence for the variance is from T. Finch, "Incremental calculation of weighted mean and variance", 2009.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ _HALF_SQUARED = HALF * HALF
 
 
 class ZScore(Single):
-    """Exponentially weighted z-score. `weight`: of the newest record, above 0, below 1."""
+    """Scores a value by its exponentially weighted z-score. `weight` is the newest record's weight, between 0 and 1."""
 
     NAME = "ewma"
 
@@ -28,7 +30,7 @@ class ZScore(Single):
         self._mean = self._variance = 0.0
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         seen = self._seen
         self._seen = seen + 1
         weight = self._weight
@@ -42,14 +44,14 @@ class ZScore(Single):
         return score
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return (self._weight,)
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`."""
+        """Return the learned state as a sequence of floats."""
         return (self._seen, self._mean, self._variance)
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         seen, mean, variance = state
         self._seen, self._mean, self._variance = int(seen), mean, variance

@@ -1,11 +1,12 @@
-"""Half-space trees: how abnormal is a record, given how many records of the last window lay where it lies?
+"""Half-space trees, which score a record by how many records of the previous window fell into the same region.
 
-The model is river's `anomaly.HalfSpaceTrees` behind its `MinMaxScaler`, bit for bit (a test compares them), on flat
-tables instead of linked nodes: a tree is grown from the seed before anything is seen and never changes, so the state is
-two tables of masses, one number a leaf; the mass of an inner node is the sum of its leaves'.
+The model matches river's `anomaly.HalfSpaceTrees` behind a `MinMaxScaler` bit for bit, and a test compares the two. It
+uses flat tables instead of linked nodes. Each tree is grown from the seed before any data arrives, and never changes.
+The state is therefore just two tables with one mass per leaf. The mass of an inner node is the sum of the masses of its
+leaves.
 
-Reference: S. C. Tan, K. M. Ting, T. F. Liu, "Fast Anomaly Detection for Streaming Data", IJCAI 2011: Algorithm 2
-(windows), section 3.3 (scoring, the size limit).
+Reference: S. C. Tan, K. M. Ting, T. F. Liu, "Fast Anomaly Detection for Streaming Data", IJCAI 2011, Algorithm 2
+(windows) and section 3.3 (scoring and the size limit).
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ from ._codec import Reader, Writer
 from ._model import BadRecord, SnapshotInvalid, Value, record_of
 
 PADDING = 0.15
-"""A cut keeps this share of its node's range away from the ends: river's."""
+"""The share of a node's range that a split stays away from each end, as in river."""
 SIZE_LIMIT = 0.1
-"""A node with less than this share of a window's records is not looked into (the paper's)."""
+"""Scoring stops at a node that holds less than this share of a window's records, as in the paper."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forest:
-    """The trees' structure: for each inner node, numbered over all trees, the feature it asks and where it cuts."""
+    """The structure of the trees: the feature and the split value of each inner node, numbered across all trees."""
 
     features: tuple[int, ...]
     cuts: tuple[float, ...]
@@ -35,7 +36,7 @@ class Forest:
 
 @lru_cache(maxsize=32)
 def grow(features: int, trees: int, height: int, seed: int) -> Forest:
-    """Trees over the unit cube, equal for equal arguments; as river grows them."""
+    """Grow trees over the unit cube in the same way as river. Equal arguments give equal trees."""
     chance = random.Random(seed)
     inner = (1 << height) - 1
     chosen = [0] * (trees * inner)
@@ -60,15 +61,15 @@ def grow(features: int, trees: int, height: int, seed: int) -> Forest:
 
 
 class HalfSpaceTrees:
-    """River's half-space trees, scaled to the range seen so far. The first window is scored 0.
+    """River's half-space trees, with features scaled to their observed range. The first window scores 0.
 
-    A value that is NaN or infinite counts as missing: it falls to the side where more of this window's records are.
+    A NaN or infinite value counts as missing, and follows the branch that holds more of the current window's records.
 
     Args:
-        trees: how many; the time of a record and the size of the state grow with it.
-        height: of each; a tree has ``2**height`` leaves.
-        window: records after which the masses counted become those that scores are made from; 65,535 at most.
-        seed: equal seeds make equal trees.
+        trees: the number of trees. The time per record and the size of the state grow with it.
+        height: the height of each tree. A tree has ``2**height`` leaves.
+        window: the number of records after which the counted masses become the reference for scores, at most 65,535.
+        seed: the random seed. Equal seeds give equal trees.
     """
 
     NAME = "half-space-trees"
@@ -95,7 +96,7 @@ class HalfSpaceTrees:
         self._most = trees * window * ((1 << (height + 1)) - 1)
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
-        """See `Detector.score`. The time plays no part."""
+        """See `Detector.score`. The timestamp is ignored."""
         record = self._numbers(value if type(value) is float else record_of(value))
         scaled = self._scale(record)
         trees = self._shape[0]
@@ -122,7 +123,7 @@ class HalfSpaceTrees:
         return 1.0 - total / self._most if scored else 0.0
 
     def snapshot(self) -> bytes:
-        """See `Detector.snapshot`. Two bytes a leaf and table: 26 KB with 25 trees of height 8."""
+        """See `Detector.snapshot`. It takes two bytes per leaf and table, or 26 KB for 25 trees of height 8."""
         out = Writer(self.NAME, self.VERSION)
         out.whole(*self._shape, self._counter)
         names = self._names
@@ -135,7 +136,7 @@ class HalfSpaceTrees:
         return out.done()
 
     def restore(self, snapshot: bytes, /) -> None:
-        """See `Detector.restore`. The trees' number, height, window and seed must be those of the snapshot."""
+        """See `Detector.restore`. The number of trees, height, window and seed must match the snapshot."""
         source = Reader(snapshot, self.NAME, self.VERSION)
         shape = (source.whole(), source.whole(), source.whole(), source.whole())
         if shape != self._shape:
@@ -173,7 +174,7 @@ class HalfSpaceTrees:
         return record
 
     def _scale(self, record: Sequence[float]) -> list[float]:
-        """Learns the range of each feature, and maps it to 0 to 1."""
+        """Update the range of each feature, and scale the record to the interval from 0 to 1."""
         lows, highs = self._low, self._high
         scaled: list[float] = []
         for place, value in enumerate(record):
@@ -186,7 +187,7 @@ class HalfSpaceTrees:
         return scaled
 
     def _walk_with_gaps(self, tree: int, scaled: Sequence[float]) -> int:
-        """The leaf of a record some of whose values are missing."""
+        """Return the leaf for a record with missing values."""
         inner, start = self._inner, tree * self._leaves
         masses = _masses(self._learned[start : start + self._leaves])
         node = 0
@@ -200,14 +201,17 @@ class HalfSpaceTrees:
         return node
 
     def _turn(self) -> None:
-        """Uses the counts of this window for scores from now on, and begins to count anew."""
+        """Make this window's counts the reference for scores, and start a new window."""
         self._refer_to(self._learned)
         self._learned = [0] * len(self._learned)
         self._counter = 0
 
     def _refer_to(self, learned: list[int]) -> None:
-        """For each leaf, what a record that ends there adds: the masses on its way, each counting twice its parent's,
-        down to the first node that is nearly empty."""
+        """Precompute the score contribution of each leaf.
+
+        It is the sum of the masses on the path to the leaf, down to the first nearly empty node. Each level counts
+        twice as much as the level above it.
+        """
         trees, height, window, _ = self._shape
         least = SIZE_LIMIT * window
         self._reference = learned
@@ -225,7 +229,7 @@ class HalfSpaceTrees:
 
 
 def _masses(leaves: list[int]) -> list[int]:
-    """The mass of each node of a tree, from those of its leaves."""
+    """Compute the mass of every node of a tree from the masses of its leaves."""
     inner = len(leaves) - 1
     masses = [0] * inner + leaves
     for node in range(inner - 1, -1, -1):

@@ -1,12 +1,12 @@
-"""What a streaming detector is: it scores a value, then learns it, and can be carried to another process as bytes.
+"""The interface of a streaming detector, which scores a record, learns from it, and can save its state as bytes.
 
-Invariants of every detector of this package:
+Every detector of this package has these properties:
 
-* its state is a function of how it was made (its seed among that) and of the records it was given, in their order: no
-  clock, no global randomness, nothing from elsewhere;
-* a score depends on that state and on the record alone, is never NaN, and lies between 0 (as expected) and 1;
-* ``restore(snapshot())`` in another process gives the same scores from there on, bit for bit, and equal states give
-  equal bytes.
+* Its state depends only on its settings, including the seed, and on the sequence of records. It uses no clock and no
+  global randomness.
+* A score depends only on the state and the record. It lies between 0 (normal) and 1, and is never NaN.
+* After ``restore(snapshot())`` in another process, all later scores are identical, bit for bit. Equal states give equal
+  snapshots.
 """
 
 from __future__ import annotations
@@ -18,58 +18,63 @@ from agentbus._validation import plain
 from agentbus.errors import AgentBusError, ConfigurationError
 
 Value = float | Sequence[float] | Mapping[str, float]
-"""One record: a number, or several, by place or by name. NaN says that there is none. The records of one stream have
-all the same places, or names."""
+"""One record: a number, a sequence of numbers, or numbers by name.
+
+NaN marks a missing value. All records of a stream must have the same length or the same names.
+"""
 
 
 class UnknownDetector(ConfigurationError, LookupError):
-    """No detector of that name."""
+    """No detector has that name."""
 
 
 class ExtraMissing(ConfigurationError, ImportError):
-    """A detector needs a package that is not installed. The text names the extra that brings it."""
+    """A detector needs a package that is not installed. The message names the extra that installs it."""
 
 
 class BadRecord(AgentBusError, ValueError):
-    """A record of another shape than the detector takes, or than the records before."""
+    """The shape of a record does not fit the detector, or differs from the earlier records."""
 
 
 class SnapshotInvalid(AgentBusError, ValueError):
-    """Bytes that are not a whole snapshot of this detector: cut off, damaged, another detector's or another version's.
-    The detector is as it was. The remedy: an earlier snapshot, or a new detector and the records from the start."""
+    """The bytes are truncated or damaged, or belong to another detector or version.
+
+    The detector is unchanged. Restore an earlier snapshot, or create a new detector and replay the records from the
+    start.
+    """
 
 
 @runtime_checkable
 class Detector(Protocol):
-    """Scores the records of one stream, one after the other."""
+    """Scores the records of one stream in order."""
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
-        """How abnormal the record is given those before it, from 0 to 1; then learns it.
+        """Return how abnormal the record is compared with the earlier records, from 0 to 1. Then learn from it.
 
         Args:
-            timestamp_s: when it was, in seconds of any epoch. Times may repeat and go backwards.
-            value: what was seen.
+            timestamp_s: the time of the record, in seconds since any epoch. Times may repeat or go backwards.
+            value: the observed value or values.
 
         Raises:
-            BadRecord: the record has another shape than this detector takes.
+            BadRecord: the shape of the record does not fit this detector.
         """
         ...
 
     def snapshot(self) -> bytes:
-        """The detector's state, as bytes."""
+        """Return the detector's state as bytes."""
         ...
 
     def restore(self, snapshot: bytes, /) -> None:
-        """Continues from a snapshot.
+        """Continue from a snapshot.
 
         Raises:
-            SnapshotInvalid: it can't; nothing has changed.
+            SnapshotInvalid: the snapshot cannot be used. The detector is unchanged.
         """
         ...
 
 
 def record_of(value: Value) -> Value:
-    """The record, an array of numpy's as a list. Raises `BadRecord` for one that has rows: it is several records."""
+    """Convert a NumPy array to a list. Raises `BadRecord` for an array with rows, which holds several records."""
     record = cast("Value", plain(value))
     if isinstance(record, list) and any(isinstance(part, list) for part in record):
         raise BadRecord("an array with rows is several records: give each row to score")
@@ -77,7 +82,7 @@ def record_of(value: Value) -> Value:
 
 
 def number(value: Value) -> float:
-    """The one number of a record of one. Raises `BadRecord` for a record of several."""
+    """Return the only number of a record. Raises `BadRecord` if the record has several values."""
     value = record_of(value)
     if isinstance(value, Mapping):
         value = tuple(value.values())

@@ -1,10 +1,13 @@
-"""Out of the range seen so far: of the values, of their running mean, of their distance from the usual at this time.
+"""Detectors that flag a quantity outside its observed range.
 
-A value that lies ``e`` beyond a range of width ``w`` scores ``e / (e + TOLERANCE * w)``: 1/2 at the 5% of which the
-Numenta benchmark's own detector makes a "spatial anomaly" (Ahmad et al., "Unsupervised real-time anomaly detection for
-streaming data", Neurocomputing 262, 2017), more beyond, and 0 inside. The range then includes it. Of n records in
-random order about ``2 ln n`` lie out of the range of those before them (Renyi 1962), so alarms grow rare by themselves,
-on any scale and for any distribution; and what a single value does not show, a view of several may: see `best`.
+The quantity is the value, its running mean, or its distance from the usual value at this time of day. A value that lies
+``e`` outside a range of width ``w`` scores ``e / (e + TOLERANCE * w)``, and the range then grows to include it. A value
+inside the range scores 0. The score is 1/2 at 5%, which is where the Numenta benchmark's detector reports a "spatial
+anomaly" (Ahmad et al., "Unsupervised real-time anomaly detection for streaming data", Neurocomputing 262, 2017).
+
+Of n records in random order, about ``2 ln n`` lie outside the range of their predecessors (Renyi 1962). Alarms
+therefore become rare over time, for any scale and distribution. `best` combines the three detectors to catch what a
+single one misses.
 """
 
 from __future__ import annotations
@@ -17,16 +20,16 @@ from ._univariate_base import WARM, Single
 
 TOLERANCE = 0.05
 SPAN = 24
-"""Records that a running mean spans: the weight of the newest is ``2 / (SPAN + 1)``."""
+"""The span of the running mean, in records. The newest record has the weight ``2 / (SPAN + 1)``."""
 DAY_S = 86_400.0
 BIN_S = 300.0
-"""Seconds of the day that share one usual value."""
+"""The width of a time-of-day bin, in seconds. Each bin has one usual value."""
 LEARN = 0.2
 """The weight of each new day in the usual value."""
 
 
 class OutOfRange(Single):
-    """Scores values outside of the range so far."""
+    """Flags values outside the range observed so far."""
 
     NAME = "range"
 
@@ -35,7 +38,7 @@ class OutOfRange(Single):
         self._low = self._high = 0.0
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         seen = self._seen
         self._seen = seen + 1
         low, high = self._low, self._high
@@ -53,21 +56,21 @@ class OutOfRange(Single):
         return beyond / (beyond + TOLERANCE * (high - low)) if seen >= WARM else 0.0
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return ()
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`."""
+        """Return the learned state as a sequence of floats."""
         return (self._seen, self._low, self._high)
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         seen, low, high = state
         self._seen, self._low, self._high = int(seen), low, high
 
 
 class MeanOutOfRange(Single):
-    """Scores an exponentially weighted mean outside of its range so far: a small change that lasts."""
+    """Flags an exponentially weighted mean outside its observed range. This detects small but lasting changes."""
 
     NAME = "mean-range"
 
@@ -78,32 +81,32 @@ class MeanOutOfRange(Single):
         self._range = OutOfRange()
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         mean = self._mean
         self._mean = mean = x if isnan(mean) else mean + self._weight * (x - mean)
         return self._range.next(timestamp_s, mean)
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return (self._span,)
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`."""
+        """Return the learned state as a sequence of floats."""
         return (self._mean, *self._range.state())
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         mean, seen, low, high = state
         self._mean = mean
         self._range.become((seen, low, high))
 
 
 class DayOutOfRange(Single):
-    """Scores an unusual distance from the usual value at this time of the day: a value that is ordinary, but not now.
+    """Flags a value that is ordinary in general, but unusual for the time of day.
 
-    Each `BIN_S` of the day has a usual value: of the mean of each visit, days apart, it takes the share `LEARN`. Before
-    a time of the day has come again there is nothing to compare with, and the score is 0. A stream of one record a day,
-    or slower, has no shape of the day.
+    The day is divided into bins of `BIN_S` seconds, and each bin has a usual value. Every day, the bin's mean updates
+    that value with the weight `LEARN`. The score is 0 until a bin is visited for the second time. A stream with at most
+    one record per day has no daily pattern.
     """
 
     NAME = "day-range"
@@ -117,7 +120,7 @@ class DayOutOfRange(Single):
         self._count = 0
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         if not -math.inf < timestamp_s < math.inf:
             return 0.0
         now = int(timestamp_s % DAY_S / BIN_S) % self.BINS
@@ -129,22 +132,22 @@ class DayOutOfRange(Single):
         return 0.0 if isnan(usual) else self._distance.next(timestamp_s, abs(x - usual))
 
     def _leave(self, now: int) -> None:
-        """A visit to a time of the day is over: what was usual then takes its share of it."""
+        """Finish the current bin, and update its usual value."""
         if self._count:
             mean, usual = self._sum / self._count, self._usual[self._bin]
             self._usual[self._bin] = mean if isnan(usual) else usual + LEARN * (mean - usual)
         self._bin, self._sum, self._count = now, 0.0, 0
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return self._distance.settings()
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`."""
+        """Return the learned state as a sequence of floats."""
         return (self._bin, self._sum, self._count, *self._distance.state(), *self._usual)
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         now, total, count, mean, seen, low, high, *usual = state
         if len(usual) != self.BINS or not -1 <= now < self.BINS:
             raise ValueError("not a state of this detector")

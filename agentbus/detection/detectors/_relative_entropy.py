@@ -1,14 +1,14 @@
-"""Relative entropy: has the distribution of the last values been seen before?
+"""A detector that uses relative entropy to test whether the recent distribution of values has occurred before.
 
-The values of a window fall into bins. Their histogram is compared with those of earlier windows, the hypotheses:
-``2 W`` times the relative entropy to one of them is nearly chi-squared when the window is another sample of it. The
-score is that distribution's function at the nearest hypothesis. A window that agrees with none (`LEVEL`) becomes a new
-one, so what is told once is known then.
+The histogram of the current window is compared with histograms of earlier windows, called hypotheses. If the window is
+a sample from a hypothesis, ``2 W`` times the relative entropy is approximately chi-squared distributed. The score is
+the chi-squared CDF for the nearest hypothesis. A window that matches no hypothesis (see `LEVEL`) becomes a new
+hypothesis, so each new pattern is reported only once.
 
 Reference: C. Wang, K. Viswanathan, L. Choudur, V. Talwar, W. Satterfield, K. Schwan, "Statistical techniques for online
-anomaly detection in data centers", IM 2011, section III-C; with the Numenta benchmark's settings (5 bins, 52 records).
-Otherwise than there, nobody tells the range in advance: it grows with the values, and what was counted moves to the new
-bins where the middles of the old ones lie.
+anomaly detection in data centers", IM 2011, section III-C. The settings are from the Numenta benchmark (5 bins, 52
+records). Unlike in the paper, the range is not known in advance. It grows with the values, and the count of each old
+bin moves to the new bin that contains its midpoint.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ BINS = 5
 WINDOW = 52
 LEVEL = 0.99
 MOST = 64
-"""Hypotheses at most; the oldest goes."""
+"""The maximum number of hypotheses. The oldest is dropped."""
 
 
 class RelativeEntropy(Single):
-    """Relative entropy of the last `WINDOW` values to windows before."""
+    """Scores the relative entropy between the last `WINDOW` values and earlier windows."""
 
     NAME = "entropy"
 
@@ -38,7 +38,7 @@ class RelativeEntropy(Single):
         self._hypotheses: list[tuple[int, ...]] = []
 
     def next(self, timestamp_s: float, x: float) -> float:
-        """See `Single.next`."""
+        """Score one value, and then learn from it."""
         if not self._low <= x <= self._high:
             self._widen(x)
         if len(self._window) < WINDOW:
@@ -63,7 +63,7 @@ class RelativeEntropy(Single):
         return min(BINS - 1, int((x - self._low) / width * BINS)) if width > 0.0 else 0
 
     def _widen(self, x: float) -> None:
-        """The range takes `x` in."""
+        """Extend the range to include `x`, and move the counts to the new bins."""
         low, width = self._low, self._high - self._low
         self._low, self._high = min(self._low, x), max(self._high, x)
         moved = [self._bin(low + (place + 0.5) / BINS * width) for place in range(BINS)] if self._window else []
@@ -80,16 +80,16 @@ class RelativeEntropy(Single):
             self._counts[self._bin(x)] += 1
 
     def settings(self) -> Sequence[float]:
-        """See `Single.settings`."""
+        """Return the settings that a snapshot must match."""
         return (BINS, WINDOW)
 
     def state(self) -> Sequence[float]:
-        """See `Single.state`."""
+        """Return the learned state as a sequence of floats."""
         known = [count for counts in self._hypotheses for count in counts]
         return (self._low, self._high, self._at, len(self._window), *self._window, *known)
 
     def become(self, state: Sequence[float]) -> None:
-        """See `Single.become`."""
+        """Load a state that `state` returned."""
         low, high, at, length, *rest = state
         window, known = rest[: int(length)], [int(count) for count in rest[int(length) :]]
         if len(window) != length or len(window) > WINDOW or not 0 <= at < WINDOW or len(known) % BINS:
@@ -100,7 +100,7 @@ class RelativeEntropy(Single):
 
 
 def _distance(counts: Sequence[int], known: Sequence[int]) -> float:
-    """``2 W`` times the relative entropy: infinite when a value lies where none did."""
+    """Return ``2 W`` times the relative entropy. It is infinite if a value falls into a bin that was empty."""
     total = 0.0
     for count, expected in zip(counts, known, strict=True):
         if count:
@@ -111,6 +111,6 @@ def _distance(counts: Sequence[int], known: Sequence[int]) -> float:
 
 
 def _chi_squared(x: float) -> float:
-    """The distribution function, for `BINS` - 1 = 4 degrees of freedom."""
+    """Return the chi-squared CDF for `BINS` - 1 = 4 degrees of freedom."""
     half = x / 2.0
     return 1.0 - math.exp(-half) * (1.0 + half) if half < 700.0 else 1.0

@@ -1,8 +1,8 @@
-"""Any of river's anomaly models, by the road that needs no knowledge of its inside: replay from the start.
+"""An adapter for any of river's anomaly models, which restores a model by replaying its records.
 
-Such a model's snapshot holds no state but how many records it has seen, and their digest. Restored, it wants to be
-given these records again, from the first (`RiverModel.owed` says how many are left); they must be the same. What must
-be taken up quickly, or has a long past, is better served by half-space trees, whose state has a codec (`trees`).
+The snapshot holds only the number of records and their digest. After a restore, the model needs the same records again
+from the start, and `RiverModel.owed` is the number that remain. For a fast restore or a long history, use
+`HalfSpaceTrees`, whose snapshot holds the complete state.
 
 Reference: J. Montiel et al., "River: machine learning for streaming data in Python", JMLR 22, 2021.
 """
@@ -23,19 +23,19 @@ class AnomalyModel(Protocol):
     """The common interface of river's anomaly models."""
 
     score_one: Callable[..., float]
-    """How abnormal a record is, in the model's own measure."""
+    """Returns the anomaly score of a record, on the model's own scale."""
     learn_one: Callable[..., None]
 
 
 class RiverModel:
-    """A model of river's. Equal calls of `make` must give equal models: a model with a seed gets it there.
+    """Wraps one of river's anomaly models as a `Detector`.
 
     Args:
-        name: what the snapshot calls it.
-        make: makes an untaught model.
-        one_number: it is one of river's models of a number, given as the target (`SupervisedAnomalyDetector`).
+        name: the name stored in snapshots.
+        make: creates an untrained model. Every call must return an identical model, so set any seed there.
+        one_number: whether the model takes a single number as its target (`SupervisedAnomalyDetector`).
 
-    The model's score is cut to 0 to 1. A record with a NaN or an infinity scores 0 and is not learned.
+    The model's score is clipped to the range 0 to 1. A record with a NaN or an infinity scores 0 and is not learned.
     """
 
     VERSION = 1
@@ -55,14 +55,14 @@ class RiverModel:
 
     @property
     def owed(self) -> int:
-        """Records of the replay that are still to be given, after a `restore`; 0: it is where it was."""
+        """The number of records that must still be replayed after `restore`. At 0, the model has caught up."""
         return max(0, self._owed - self._seen)
 
     def score(self, timestamp_s: float, value: Value, /) -> float:
         """See `Detector.score`.
 
         Raises:
-            SnapshotInvalid: the last record of a replay was given, and they were others than those of the snapshot.
+            SnapshotInvalid: a replay has ended, and its records differed from the original records.
         """
         record = _mapping(number(value) if self._one_number else record_of(value))
         spelled = "\n".join(record).encode() + struct.pack(f"<{len(record)}d", *record.values())
@@ -81,7 +81,7 @@ class RiverModel:
         return 0.0 if math.isnan(score) else min(1.0, max(0.0, score))
 
     def snapshot(self) -> bytes:
-        """See `Detector.snapshot`. Of no use before a replay is complete: it raises `SnapshotInvalid` then."""
+        """See `Detector.snapshot`. Raises `SnapshotInvalid` while a replay is incomplete."""
         if self.owed:
             raise SnapshotInvalid(f"{self.name!r} is owed {self.owed} records of a replay: give it them first")
         out = Writer(self.name, self.VERSION)
@@ -90,7 +90,7 @@ class RiverModel:
         return out.done()
 
     def restore(self, snapshot: bytes, /) -> None:
-        """See `Detector.restore`: then the records from the start, as many as `owed` says."""
+        """See `Detector.restore`. Afterwards, replay the first `owed` records of the stream."""
         source = Reader(snapshot, self.name, self.VERSION)
         seen, digest = source.whole(), source.raw()
         source.done()
@@ -105,7 +105,7 @@ def _mapping(value: Value) -> dict[str, float]:
 
 
 def gaussian() -> RiverModel:
-    """River's `GaussianScorer`: how far out in the normal distribution of all values so far. One number a record."""
+    """Create river's `GaussianScorer`, which scores one number against a normal distribution of all earlier values."""
     scorer = _river().GaussianScorer
     return RiverModel("river-gaussian", lambda: scorer(grace_period=100), one_number=True)
 
@@ -115,6 +115,6 @@ def _river() -> Any:
         from river import anomaly
     except ImportError:
         raise ExtraMissing(
-            "this detector is a model of river's, which is not installed: pip install 'agentbus-network[detection]'"
+            "this detector needs river, which is not installed: pip install 'agentbus-network[detection]'"
         ) from None
     return anomaly

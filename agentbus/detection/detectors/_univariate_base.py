@@ -1,4 +1,4 @@
-"""The common base of detectors of one number: handles odd numbers, and stores the state as floats."""
+"""The base class of univariate detectors. It handles NaN and infinity, and stores the state as floats."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from ._codec import Reader, Writer
 from ._model import SnapshotInvalid, Value, number
 
 HUGE = 1e150
-"""Numbers are cut to this size, infinity too: their squares are finite."""
+"""Numbers, including infinity, are clipped to this magnitude, so that their squares are finite."""
 WARM = 24
-"""Records that a detector learns from before it scores anything above 0."""
+"""The number of warm-up records, all of which score 0."""
 
 
 class Single(ABC):
-    """A detector that scores one number a record. NaN is no reading: it scores 0 and nothing is learned."""
+    """A detector that scores one number per record. NaN marks a missing reading, which scores 0 and is not learned."""
 
     NAME: str
     VERSION: ClassVar[int] = 1
@@ -34,19 +34,19 @@ class Single(ABC):
 
     @abstractmethod
     def next(self, timestamp_s: float, x: float) -> float:
-        """Scores and learns a number between ``-HUGE`` and ``HUGE``."""
+        """Score a number between ``-HUGE`` and ``HUGE``, and then learn from it."""
 
     @abstractmethod
     def settings(self) -> Sequence[float]:
-        """The detector's settings. A snapshot can be restored only by a detector with the same settings."""
+        """Return the detector's settings. Only a detector with the same settings can restore its snapshots."""
 
     @abstractmethod
     def state(self) -> Sequence[float]:
-        """All that was learned."""
+        """Return the learned state as a sequence of floats."""
 
     @abstractmethod
     def become(self, state: Sequence[float]) -> None:
-        """Takes over a result of `state`. Raises `ValueError` if it is not one; the detector can't be used then."""
+        """Load a result of `state`. Raises `ValueError` for an invalid state, which leaves the detector unusable."""
 
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`."""

@@ -1,7 +1,7 @@
-"""Tables of readings as people save them: read as they are meant, or refused with the cause.
+"""Read tables of measurements in the many CSV variants that people and spreadsheets produce.
 
-`Table` finds the header, the separator and the encoding; `Numbers` and `Times` read cells. What has two meanings is
-decided by the rest of the file, by an option, or not at all.
+`Table` finds the header, the separator and the encoding. `Numbers` and `Times` parse the cells. An ambiguous cell is
+resolved from the rest of the file or from an option. Otherwise it is rejected with an explanation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Recognizes files that are not text by their first bytes, so that an error can say what they are. Pure."""
+"""Recognize binary files by their first bytes, so that an error can name the format. This module does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Cells with numbers, as people and spreadsheets write them. Pure."""
+"""Parse numeric cells with decimal commas and thousands separators. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from unicodedata import normalize
 from ...errors import AgentBusError
 
 NOTHING = frozenset(("", "-", "--", "n/a", "#n/a", "na", "nan", "null", "none", "nil"))
-"""Texts that mean that there is no reading, in small letters."""
+"""The lower-case strings that mark a missing reading."""
 SHOWN = 40
-"""Characters of a wrong text that are told."""
+"""The number of characters of an invalid cell that an error shows."""
 _GROUPS = re.compile(r"[+-]?\d{1,3}(?:(?P<mark>[.,' ])\d{3})(?:(?P=mark)\d{3})*")
-"""A whole number in groups of three digits."""
+"""Matches an integer with thousands separators."""
 
 
 class BadInput(AgentBusError, ValueError):
-    """A table that can't be read. Says which line, and what is wrong with it."""
+    """A table cannot be read. The message names the line and the problem."""
 
 
 def cleaned(text: str) -> str:
-    """The text without what does not show: blanks around it, and digits of other widths."""
+    """Strip surrounding whitespace, and normalize characters such as full-width digits."""
     return (text if text.isascii() else normalize("NFKC", text)).strip()
 
 
 class Numbers:
-    """Reads the numbers of one table.
+    """Parses the numbers of one table.
 
     Args:
-        separator: the table's.
+        separator: the table's cell separator.
 
     Attributes:
-        mark: what stands before the decimals: ``.``, ``,``, or empty while that is not known.
+        mark: the decimal mark, which is ``.`` or ``,``, or empty while it is unknown.
     """
 
     def __init__(self, separator: str) -> None:
@@ -40,7 +40,7 @@ class Numbers:
         self.mark = ""
 
     def learn(self, cells: Iterable[str]) -> None:
-        """Looks for a number that can be read in one way only."""
+        """Determine the decimal mark from the first unambiguous number."""
         for cell in map(cleaned, cells):
             if self.mark:
                 return
@@ -51,7 +51,7 @@ class Numbers:
                     self.mark = mark if cell.count(mark) == 1 else other
 
     def read(self, text: str) -> tuple[float, str]:
-        """The number, and how it is written here. Raises ValueError, which says what is wrong."""
+        """Return the number and its normalized text. Raises `ValueError` with an explanation."""
         cell = cleaned(text)
         if "," not in cell and self.mark != ",":
             try:
@@ -61,7 +61,7 @@ class Numbers:
         if cell.casefold() in NOTHING:
             return float("nan"), "nan"
         if cell.startswith("#"):
-            raise ValueError(f"is {cell[:SHOWN]!r}, an error of the spreadsheet: mend its formula")
+            raise ValueError(f"is {cell[:SHOWN]!r}, an error of the spreadsheet. Fix its formula")
         mark = self.mark
         if not mark and "," in cell:
             if self._separator != ";" and _GROUPS.fullmatch(cell):

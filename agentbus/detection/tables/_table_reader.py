@@ -1,4 +1,4 @@
-"""Finds a table in a file: its encoding, what separates its cells, and its header below titles and notes."""
+"""Find the table in a file: its encoding, its separator, and its header below any titles and notes."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from ._number_cells import BadInput, cleaned
 
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
 LOOKED_AT = 50
-"""Lines among which the header is."""
+"""The number of lines that are searched for the header."""
 MAX_LINE = 16 << 20
-"""Characters in one row, and in the lines up to the header."""
+"""The maximum number of characters in one row, and in all lines up to the header."""
 _MARKS = {
     codecs.BOM_UTF8: "utf-8-sig",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -28,28 +28,28 @@ _FENCE = "```"
 
 
 class Row(NamedTuple):
-    """Cells, one for each column of the header, and the line on which they end."""
+    """The cells of a row, one per header column, and the number of the line on which the row ends."""
 
     line: int
     cells: list[str]
 
 
 class Table:
-    """One table, read from its beginning, once.
+    """A table that is read once from start to end.
 
     Args:
-        text: the file's lines, from the first, with their ends.
-        name: the file's, for errors.
-        wanted: names of columns that are in the header, or their places from 1. None: the header is the first row
-            of several cells, or else the first row.
+        text: all lines of the file, with their line endings.
+        name: the file's name, for error messages.
+        wanted: the required columns, by name or by position counted from 1. With None, the header is the first row that
+            has several cells, or else the first row.
 
     Attributes:
-        header: the columns' names, as they are written.
-        separator: what stands between cells.
-        skipped: lines above the header.
+        header: the column names as they appear in the file.
+        separator: the character between cells.
+        skipped: the number of lines above the header.
 
     Raises:
-        BadInput: there is no such header.
+        BadInput: no line contains the required columns.
     """
 
     def __init__(self, text: Iterable[str], name: str, wanted: Sequence[str] | None = None) -> None:
@@ -76,11 +76,11 @@ class Table:
         self._rest = lines
 
     def place(self, column: str) -> int:
-        """Where a column is, by its name or its place. Raises `BadInput`."""
+        """Return the index of a column, given its name or position. Raises `BadInput`."""
         return _place(self.header, column, self.name)
 
     def rows(self) -> Generator[Row, None, None]:
-        """The rows below the header, without empty ones. Raises `BadInput`."""
+        """Yield the non-empty rows below the header. Raises `BadInput`."""
         reader = csv.reader(self._rest, delimiter=self.separator, strict=True, skipinitialspace=True)
         width = len(self.header)
         self._row_length = 0
@@ -128,7 +128,7 @@ class Table:
         return None
 
     def _missing(self, lines: Sequence[str], wanted: Sequence[str]) -> str:
-        """What is told of a file without the columns that are wanted."""
+        """Build the error message for a file that lacks a required column."""
         rows = [[cleaned(cell) for cell in line.split(mark)] for line in lines for mark in SEPARATORS if mark in line]
         header = next((row for row in rows if len(row) > 1), [cleaned(line) for line in lines[:1]])
         lacking = next((name for name in wanted if not _has(header, [name])), "")
@@ -137,12 +137,12 @@ class Table:
 
 
 def marked_encoding(start: bytes) -> str:
-    """The encoding that a file's first bytes name; else UTF-8."""
+    """Return the encoding that a byte order mark indicates, or UTF-8."""
     return next((encoding for mark, encoding in _MARKS.items() if start.startswith(mark)), "utf-8")
 
 
 def encoding_of(source: BinaryIO | GzipFile) -> str:
-    """The encoding of a file, from all of it: UTF-16 or UTF-8, else that of Western Windows.
+    """Detect the encoding from the whole file. It is UTF-16 or UTF-8, and otherwise Windows-1252.
 
     Raises:
         BadInput: the file is a workbook, an archive or another binary format.

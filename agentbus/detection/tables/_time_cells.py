@@ -1,4 +1,4 @@
-"""Cells with times: dates in their many orders, and seconds since 1970 in their units. Pure."""
+"""Parse time cells, which hold dates in various formats or Unix times in various units. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from ._number_cells import SHOWN, cleaned
 
 ORDERS = ("day-first", "month-first")
 UNITS = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
-"""Units of timestamps that are numbers: how many make a second."""
+"""The units of numeric timestamps, and how many of each make one second."""
 DAYS = "days"
-"""The unit of a spreadsheet's dates, from the end of 1899."""
+"""The unit of spreadsheet dates, which count days from the end of 1899."""
 _EPOCH_IN_DAYS = 25569
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
@@ -22,11 +22,11 @@ _NAMED = re.compile(rf"(?:(\d{{1,2}})[. -]+)?([A-Za-z]{{3,9}})\.?[ -]+(?:(\d{{1,
 
 
 class Times:
-    """Reads the times of one table.
+    """Parses the times of one table.
 
     Args:
-        order: of the numbers in 03/07/2014; empty: whatever the table shows.
-        unit: of timestamps that are numbers, one of `UNITS`; empty: by their size.
+        order: how to read a date such as 03/07/2014, one of `ORDERS`. If it is empty, it is inferred from the table.
+        unit: the unit of numeric timestamps, one of `UNITS`. If it is empty, it is inferred from their size.
     """
 
     def __init__(self, order: str = "", unit: str = "") -> None:
@@ -34,7 +34,7 @@ class Times:
         self.unit = unit
 
     def learn(self, cells: Iterable[str]) -> None:
-        """Looks for a date that can be read in one way only."""
+        """Determine the order of day and month from the first unambiguous date."""
         for cell in cells:
             found = _NUMBERS.fullmatch(cleaned(cell))
             if self.order or found is None or len(found[1]) == 4 or found[2] == ".":
@@ -43,7 +43,7 @@ class Times:
                 self.order = ORDERS[int(found[3]) > 12]
 
     def learn_unit(self, cells: Iterable[str]) -> None:
-        """Looks for dates as spreadsheets keep them: days, with whole seconds in their fractions."""
+        """Detect spreadsheet dates, which are numbers of days whose fractions are whole seconds."""
         numbers: list[float] = []
         for cell in cells:
             try:
@@ -55,7 +55,7 @@ class Times:
             self.unit = DAYS
 
     def read(self, text: str) -> tuple[float, str]:
-        """Seconds since 1970, and how the time is written here. Raises ValueError, which says what is wrong."""
+        """Return the seconds since 1970 and the normalized text. Raises `ValueError` with an explanation."""
         cell = cleaned(text)
         try:
             return self._seconds(float(cell)), cell
@@ -96,7 +96,7 @@ class Times:
             raise ValueError(f"is {cell[:SHOWN]!r}: {error}") from None
 
     def _ordered(self, cell: str, one: str, mark: str, two: str, three: str) -> tuple[str, str, str]:
-        """Year, month and day."""
+        """Return the year, month and day."""
         if len(one) == 4:
             return one, two, three
         order = ORDERS[0] if mark == "." else self.order

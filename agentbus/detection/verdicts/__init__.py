@@ -1,4 +1,4 @@
-"""How a fleet agrees that an agent is faulty: by a quorum of witnesses on different nodes that have each checked it."""
+"""The quorum protocol that convicts a faulty agent once witnesses on enough nodes have each checked the fault."""
 
 from ._config import VerdictConfig
 from ._machine import Quorum

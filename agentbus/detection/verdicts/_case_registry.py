@@ -1,4 +1,4 @@
-"""The cases that a node knows, bounded in number and time."""
+"""The cases that a node knows. Their number and their lifetime are bounded."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from ._config import VerdictConfig
 from ._model import Case, Finding, Vote, Witness
 
 MAX_FLOORS = 4096
-"""Voters whose last vote in an ended case is remembered."""
+"""The maximum number of voters whose last vote in a closed case is remembered."""
 
 
 @dataclass(slots=True)
 class Track:
-    """One case. `confirmed` and `denied` are the nodes with such a vote, in the order of arrival."""
+    """The state of one case. `confirmed` and `denied` hold the nodes that voted so, in order of arrival."""
 
     case: Case
     opened: float
     opener: str
     confirmed: dict[str, None] = field(default_factory=dict[str, None])
     denied: dict[str, None] = field(default_factory=dict[str, None])
-    authors: dict[Witness, bool] = field(default_factory=dict[Witness, bool])  # whether it was counted against them
+    authors: dict[Witness, bool] = field(default_factory=dict[Witness, bool])  # True once counted against the accuser
     numbers: dict[PeerId, int] = field(default_factory=dict[PeerId, int])
     mine: Finding | None = None
     accused_by_me: bool = False
-    busy: bool = False  # a reproduction runs
+    busy: bool = False  # A check is running.
     tries: int = 0
     decided: bool = False
     again_at: float = inf
@@ -37,8 +37,10 @@ class Track:
     retry_at: float = inf
 
     def count(self, vote: Vote) -> bool:
-        """Adds a vote; returns whether it is new. A voter that says both counts on both sides, as each side needs an
-        honest voter besides."""
+        """Add a vote, and return whether it is new.
+
+        A voter that votes both ways counts on both sides. This is safe, because each side also needs an honest voter.
+        """
         known = self.numbers.get(vote.by.id, -1)
         self.numbers[vote.by.id] = max(known, vote.number)
         side = self.confirmed if vote.finding is Finding.CONFIRMED else self.denied
@@ -51,11 +53,7 @@ class Track:
 
 
 class Docket:
-    """All cases, by their subject.
-
-    Args:
-        config: the settings.
-    """
+    """The state of all known cases, with protection against replayed votes."""
 
     def __init__(self, config: VerdictConfig) -> None:
         self._config = config
@@ -69,11 +67,10 @@ class Docket:
         return iter(list(self._tracks.values()))
 
     def get(self, case: Case) -> Track | None:
-        """The case, when it is known."""
         return self._tracks.get(case)
 
     def open(self, case: Case, opener: str, now: float) -> Track | None:
-        """Opens a case; None if too many are open, or too many of the same author."""
+        """Open a case. Return None if too many cases are open in total, or from this accuser."""
         config = self._config
         begun = sum(track.opener == opener and not track.decided for track in self._tracks.values())
         if begun >= config.author_cases or len(self._tracks) >= config.max_cases:
@@ -82,15 +79,15 @@ class Docket:
         return track
 
     def is_over(self, vote: Vote) -> bool:
-        """Whether a vote belongs to a case that has ended, so that a replay can't open it again."""
+        """Return whether a vote belongs to a closed case, so that a replay cannot reopen the case."""
         return vote.number <= self._floors.get(vote.by.id, -1)
 
     def end(self, track: Track) -> float:
-        """When a case ends."""
+        """Return the time at which a case expires."""
         return track.opened + (self._config.memory_s if track.decided else self._config.case_s)
 
     def expire(self, now: float) -> None:
-        """Forgets the cases that are over."""
+        """Remove the expired cases."""
         for track in self:
             if self.end(track) <= now:
                 del self._tracks[track.case]

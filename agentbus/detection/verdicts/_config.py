@@ -1,4 +1,4 @@
-"""The settings of a quorum, and their formulas."""
+"""The settings of the quorum protocol."""
 
 from __future__ import annotations
 
@@ -10,27 +10,29 @@ from ...errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VerdictConfig:
-    """How many witnesses must agree, and how long they may take.
+    """How many witnesses must agree on a verdict, and how long they may take.
 
     Attributes:
-        faulty: f, how many nodes may lie at once. A verdict takes f + 1 witnesses, so one of them is honest; for
-            f + 1 honest ones to be there whatever the others do it takes n >= 2 f + 1 nodes, the accused's included.
-        max_false: accusations that f + 1 others have denied until their author is convicted.
-        case_s: seconds until a case that is not decided ends. It may be opened again by a new accusation.
-        memory_s: seconds for which a decided case, and a denied accusation, is remembered.
-        again_s: seconds until a vote is published again when its case is undecided; each pause is half as long
-            again as the one before, `slow_again_s` at most. With loss p, a vote is unheard after k times with p^k.
-            A decided one's pauses double, so it is published about log2(memory_s / again_s) times more.
-        slow_again_s: seconds.
-        retry_s: seconds until a check with the result `UNKNOWN` is tried again; doubled each time.
-        tries: attempts to check one accusation.
-        patience_s: after confirming a case, a node opens no second one of that kind against the same agent for this
-            time. Of several that others have opened, all nodes check the one that is first in the order of the
-            evidence. Otherwise the votes would be spread over as many cases as there are accusers, and convict nobody.
-        author_cases: open cases that one node may have begun. Those of f liars leave room for others' when
-            max_cases > f * author_cases.
-        max_cases: cases that are remembered.
-        max_convicted: verdicts that are remembered; the oldest are forgotten.
+        faulty: f, the number of nodes that may lie at the same time. A verdict needs f + 1 witnesses, so that at least
+            one is honest. To guarantee f + 1 honest witnesses, the fleet needs n >= 2 f + 1 nodes, including the
+            accused's node.
+        max_false: the number of false accusations after which the accuser is convicted. An accusation is false if f + 1
+            other nodes deny it.
+        case_s: seconds until an undecided case expires. A new accusation can reopen it.
+        memory_s: seconds for which decided cases and denied accusations are remembered.
+        again_s: seconds until a vote is repeated. While the case is undecided, each pause is 1.5 times the previous
+            one. With a loss rate p, a vote is still missing after k attempts with probability p^k. Once the case is
+            decided, the pauses double, so the vote is repeated about log2(memory_s / again_s) more times.
+        slow_again_s: the longest pause between repeated votes in an undecided case, in seconds.
+        retry_s: seconds until a check with the result `UNKNOWN` is retried. The delay doubles each time.
+        tries: the maximum number of attempts to check one accusation.
+        patience_s: seconds after confirming a case during which a node opens no other case of that kind against the
+            same agent. If other nodes have opened several, all nodes check the case whose evidence sorts first.
+            Otherwise the votes would be split across the cases, and none would reach a quorum.
+        author_cases: the maximum number of open cases per accusing node. If max_cases > f * author_cases, lying nodes
+            cannot crowd out the honest nodes.
+        max_cases: the maximum number of remembered cases.
+        max_convicted: the maximum number of remembered verdicts. The oldest are forgotten.
     """
 
     faulty: int = 1
@@ -50,18 +52,18 @@ class VerdictConfig:
         settle_numbers(self)
         times = (self.case_s, self.memory_s, self.again_s, self.slow_again_s, self.retry_s, self.patience_s)
         if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s is a number of seconds above 0")
+            raise ConfigurationError(f"{self}: every ..._s must be a number of seconds above 0")
         if self.faulty < 1:
-            raise ConfigurationError(f"faulty={self.faulty}: at least 1, or one voice would decide")
+            raise ConfigurationError(f"faulty={self.faulty}: use at least 1, or a single node could convict an agent")
         if min(self.max_false, self.tries, self.author_cases, self.max_convicted) < 1:
-            raise ConfigurationError(f"{self}: max_false, tries, author_cases and max_convicted are at least 1")
+            raise ConfigurationError(f"{self}: max_false, tries, author_cases and max_convicted must be at least 1")
         if self.max_cases <= self.faulty * self.author_cases:
             raise ConfigurationError(
-                f"max_cases={self.max_cases}: more than faulty * author_cases = {self.faulty * self.author_cases}, or "
-                "liars could keep all others from being heard"
+                f"max_cases={self.max_cases}: use more than faulty * author_cases = "
+                f"{self.faulty * self.author_cases}, or lying nodes could crowd out all other accusations"
             )
 
     @property
     def quorum(self) -> int:
-        """Distinct witnesses that a verdict takes: f + 1."""
+        """The number of distinct witnesses that a verdict needs, which is f + 1."""
         return self.faulty + 1

@@ -1,14 +1,16 @@
-"""The quorum: derives verdicts from accusations and votes. Pure: events in, effects out.
+"""The quorum state machine, which derives verdicts from accusations and votes. It does no I/O.
 
-A verdict needs f + 1 nodes that say the same, the smallest certificate of Byzantine fault tolerance (Castro and Liskov,
-OSDI 1999, section 4.2). One of them is honest, and an honest witness says only what it has found out itself.
+A verdict needs f + 1 nodes that agree, which is the smallest certificate in Byzantine fault tolerance (Castro and
+Liskov, OSDI 1999, section 4.2). At least one of these nodes is honest, and an honest witness reports only what it has
+checked itself.
 
-Invariants, with at most f lying nodes:
-* a conviction has an honest witness that has confirmed it; a conviction for false accusations has one that has heard
-  the accusations from their author, and denied them;
-* votes only add up: nodes that have heard the same votes, in whatever order, have reached the same verdicts;
-* a node has one vote a side, none about its own agents, and none when it is not believed alive in that life;
-* memory is bounded in size and time.
+With at most f lying nodes, these invariants hold:
+
+* Every conviction was confirmed by an honest witness. For false accusations, an honest witness received the accusations
+  from their author and denied them.
+* Votes only accumulate. Nodes that have received the same votes, in any order, reach the same verdicts.
+* A node has one vote per side. It cannot vote on its own agents, or while it is not considered alive in that epoch.
+* Memory is bounded in size and time.
 """
 
 from __future__ import annotations
@@ -27,11 +29,11 @@ from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publis
 
 
 class Quorum:
-    """The quorum's state machine on one node.
+    """The state machine that counts votes and reaches verdicts on one node.
 
     Args:
         me: this node's witness.
-        peers: the living agents.
+        peers: the live agents.
         config: the settings.
     """
 
@@ -45,10 +47,10 @@ class Quorum:
         self._number = 0
         self._out: list[Effect] = []
 
-    # -- what the driver calls -------------------------------------------------------------------------------------
+    # -- public interface ------------------------------------------------------------------------------------------
 
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """Takes an event; returns the effects."""
+        """Process an event, and return the effects."""
         match event:
             case Vote():
                 self._hear(event, now)
@@ -59,7 +61,7 @@ class Quorum:
         return self._effects()
 
     def tick(self, now: float) -> list[Effect]:
-        """Carries out what is due."""
+        """Expire old cases, and return the repeated votes and retried checks that are due."""
         self.docket.expire(now)
         for track in self.docket:
             if track.again_at <= now:
@@ -71,7 +73,7 @@ class Quorum:
         return self._effects()
 
     def next_deadline(self) -> float | None:
-        """When `tick` is to be called, or None: not before the next event."""
+        """Return the time at which `tick` must be called, or None if nothing is scheduled."""
         due = min(
             (min(track.again_at, track.retry_at, self.docket.end(track)) for track in self.docket),
             default=inf,
@@ -79,7 +81,7 @@ class Quorum:
         return None if due == inf else due
 
     def needed(self, case: Case, now: float) -> bool:
-        """Whether a check that has not begun is still needed. If not, do not report a result."""
+        """Return whether a queued check is still needed. If it is not, do not report a result for it."""
         track = self.docket.get(case)
         if track is None or not track.busy:
             return False
@@ -93,21 +95,21 @@ class Quorum:
         return False
 
     def convicted(self, agent: PeerId, kind: str | None = None) -> bool:
-        """Whether the agent was convicted in that lifetime, of anything or of one kind."""
+        """Return whether the agent was convicted in that lifetime, of any fault or of the given kind."""
         if kind is not None:
             return (agent, kind) in self._convicted
         return any(name == agent for name, _ in self._convicted)
 
     def verdicts(self) -> list[Verdict]:
-        """The remembered verdicts, oldest first."""
+        """Return the remembered verdicts, oldest first."""
         return list(self._convicted.values())
 
     # -- events ----------------------------------------------------------------------------------------------------
 
     def _hear(self, vote: Vote, now: float) -> None:
         case, by = vote.case, vote.by
-        # Step 1: does the vote count? Not about an agent of the voter's own node, and only by a living agent. This
-        # node's own votes are counted when it gives them.
+        # Step 1: ignore votes about the voter's own node, and votes from agents that are not alive. This node's own
+        # votes were counted when it cast them.
         nodes = self._living.nodes()
         if vote.finding is Finding.UNKNOWN or by.node in (self.me.node, case.node) or nodes.get(by.id) != by.node:
             return
@@ -125,7 +127,7 @@ class Quorum:
             self._tally(track, now)
         if vote.accuses and not self._is_settled(track) and not self.convicted(by.id, FALSE_ACCUSER):
             self._look(track, now)
-        # Step 4: the voter has no verdict yet, and this node has. It has missed votes, so this node repeats its own.
+        # Step 4: if only this node has a verdict, the voter has missed votes, so repeat this node's vote.
         if vote.undecided and track.decided and now >= track.said_at + self.config.again_s:
             self._say(track, now)
 
@@ -154,7 +156,7 @@ class Quorum:
         elif track.tries < self.config.tries:
             track.retry_at = now + backoff_s(track.tries - 1, self.config.retry_s)
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internals -------------------------------------------------------------------------------------------------
 
     def _effects(self) -> list[Effect]:
         out, self._out = self._out, []
@@ -164,8 +166,11 @@ class Quorum:
         return track.decided or self.convicted(track.case.accused, track.case.kind)
 
     def _stands_behind(self, case: Case, now: float, *, before: str | None = None) -> float | None:
-        """If this node has confirmed another case against the same agent: until when to wait for votes on that one;
-        else None. With `before`, only cases count whose evidence comes before, as all nodes prefer the first one."""
+        """Return until when to wait for another case that this node has confirmed against the same agent, or None.
+
+        With `before`, only cases with earlier evidence count, because all nodes prefer the case whose evidence sorts
+        first.
+        """
         for track in self.docket:
             other = track.case
             if (other.accused, other.kind) != (case.accused, case.kind) or other == case:
@@ -198,7 +203,7 @@ class Quorum:
         self._say(track, now)
 
     def _ballot(self, track: Track, finding: Finding, now: float) -> Vote:
-        # An agent that was built again within one life of its node must not begin at 1 again.
+        # Use the clock, so that an agent that restarts within one epoch does not count from 1 again.
         self._number = max(self._number + 1, int(now * 1000))
         return Vote(
             case=track.case,

@@ -1,4 +1,4 @@
-"""Accusations, votes and verdicts: frozen values. An accusation is its author's vote."""
+"""Immutable values for accusations, votes and verdicts. An accusation also counts as its author's vote."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ class Finding(Enum):
 
 
 class Case(NamedTuple):
-    """An accusation's subject. All accusations of one agent with the same evidence form one case.
+    """The subject of an accusation. All accusations against one agent with the same evidence form one case.
 
     Attributes:
-        kind: the kind of fault, a word of `agentbus.faults` or of the application.
+        kind: the kind of fault, from `agentbus.faults` or defined by the application.
         accused: the agent, in one lifetime of its node.
-        node: that hosts it.
-        evidence: the data that a reproducer needs to check it; opaque here.
+        node: the node that hosts the agent.
+        evidence: the data that a reproducer needs to check the case. The quorum does not interpret it.
     """
 
     kind: str
@@ -34,7 +34,7 @@ class Case(NamedTuple):
 
 
 class Witness(NamedTuple):
-    """A voter: an agent that speaks for its node. Each node has one vote."""
+    """The agent that votes on behalf of its node. Each node has one vote."""
 
     id: PeerId
     node: str
@@ -48,9 +48,9 @@ class Vote:
         case: the case.
         finding: `CONFIRMED` or `DENIED`.
         by: the witness.
-        number: grows with each vote that the witness publishes, also with repetitions.
-        accuses: whether it is an accusation, for which the witness answers.
-        undecided: the witness knows no verdict yet, and asks for others' votes.
+        number: a counter that increases with every vote that the witness publishes, including repetitions.
+        accuses: whether the vote is an accusation, for which the witness is held responsible.
+        undecided: whether the witness has no verdict yet, and wants the others to repeat their votes.
     """
 
     case: Case
@@ -62,7 +62,7 @@ class Vote:
 
 
 class Accuse(NamedTuple):
-    """Event: this node has seen something itself."""
+    """Event: this node has observed a fault itself."""
 
     case: Case
 
@@ -84,9 +84,9 @@ class Verdict:
     Attributes:
         kind: the kind of fault.
         agent: the convicted agent.
-        node: that hosts it.
+        node: the node that hosts the agent.
         reason: the evidence.
-        witnesses: the nodes that have confirmed it, ordered; more than `faulty`.
+        witnesses: the nodes that confirmed the fault, sorted by name. There are more than `faulty` of them.
     """
 
     kind: str

@@ -1,4 +1,4 @@
-"""Measures agents: latency, errors, queues and silence, and compares them with one another."""
+"""Measure the latency, errors, queues and silence of agents, and compare the agents with each other."""
 
 from ._config import WatchConfig
 from ._machine import Watch

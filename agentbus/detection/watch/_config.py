@@ -1,4 +1,4 @@
-"""The settings of watching, and their formulas."""
+"""The settings for measuring agents and finding outliers."""
 
 from __future__ import annotations
 
@@ -10,33 +10,36 @@ from ...errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchConfig:
-    """When a measured value is abnormal, and for how long it must be so.
+    """The thresholds for abnormal measurements, and how long they must be exceeded.
+
+    A value is an outlier if it exceeds all three limits that `deviations`, `ratio` and `z` define.
 
     Attributes:
         report_s: seconds between two reports of a node's load.
-        probe_s: seconds between two probes; with n nodes each is probed by each other every (n - 1) * probe_s. Two of
-            those must fit into `stale_s`, or what probes measure is never compared: up to n = 13 by the defaults.
-        fanout: nodes that hear a report; 0: all, one message for each of the others. With k of n the traffic a node
-            is k messages a report whatever n, and a node is known to k of the others, drawn anew each time, so
-            `stale_s` should be at least 3 report_s * n / k.
-        deviations: K. A value is far when it is above median + K * 1.4826 * MAD of the others' (1.4826 makes the MAD
-            of a normal distribution its standard deviation; Hampel 1974).
-        ratio: and above ratio * median: the MAD of values that are alike is 0.
-        z: and above the agent's own exponentially weighted mean by this many of its standard deviations, once it
-            has `warm` normal values behind it.
-        alpha: weight of the newest value there.
-        warm: values.
-        least: peers with a fresh value of the measure, below which nobody is compared.
-        persist_s: seconds for which it must be far, without a break, over at least 3 values.
-        silent_s: seconds without report or answer after which a node that is believed alive is silent. Long enough
-            for membership to find the dead first. An observer that heard nobody for a quarter of it was deaf
-            itself, and counts anew.
-        stale_s: seconds after which a value is not compared any more.
-        lag_s: seconds by which this node's own loop may be late; beyond, it suspects nobody for `persist_s`.
-        latency_floor_s: handlers and replies that take less are never slow.
-        error_floor: shares of errors that are below are never abnormal.
-        queue_floor: queues below are never abnormal.
-        max_values: (agent, measure) pairs that are remembered.
+        probe_s: seconds between two probes. With n nodes, each node probes each other node every (n - 1) * probe_s. Two
+            such periods must fit into `stale_s`, or the probe results are never compared. The defaults allow up to 13
+            nodes.
+        fanout: the number of nodes that receive each report, or 0 for all nodes. With k of n nodes, each report costs k
+            messages, whatever the size of the fleet. The recipients are drawn at random each time, so `stale_s` should
+            be at least 3 * report_s * n / k.
+        deviations: K in the limit median + K * 1.4826 * MAD, computed from the other agents' values. The factor 1.4826
+            converts the MAD of a normal distribution to its standard deviation (Hampel 1974).
+        ratio: the factor in the limit ratio * median. It is needed because the MAD of equal values is 0.
+        z: the number of standard deviations by which a value must exceed the agent's own exponentially weighted mean.
+        alpha: the weight of the newest value in that mean.
+        warm: the number of normal values that an agent needs before `z` applies.
+        least: the minimum number of peers with a fresh value that a comparison needs.
+        persist_s: seconds for which a value must be an outlier without a break, over at least 3 samples.
+        silent_s: seconds without a report or reply after which a live node counts as silent. It must be long enough for
+            membership to detect dead nodes first. An observer that receives nothing for a quarter of this time assumes
+            that it was cut off itself, and restarts the timer.
+        stale_s: seconds after which a value is too old to be compared.
+        lag_s: the tolerated lag of this node's event loop, in seconds. After a longer lag, the node suspects nobody for
+            `persist_s`.
+        latency_floor_s: latencies below this value never count as slow.
+        error_floor: error rates below this value are never abnormal.
+        queue_floor: queue lengths below this value are never abnormal.
+        max_values: the maximum number of remembered (agent, measure) pairs.
     """
 
     report_s: float = 0.5
@@ -61,10 +64,10 @@ class WatchConfig:
         settle_numbers(self)
         times = (self.report_s, self.probe_s, self.persist_s, self.silent_s, self.stale_s, self.lag_s)
         if min(times) <= 0:
-            raise ConfigurationError(f"{self}: every ..._s is a number of seconds above 0")
+            raise ConfigurationError(f"{self}: every ..._s must be a number of seconds above 0")
         if self.stale_s < 2 * self.report_s:
             raise ConfigurationError(
-                f"stale_s={self.stale_s}: at least two reports, {2 * self.report_s}, or all is stale"
+                f"stale_s={self.stale_s}: use at least two reports, {2 * self.report_s}, or every value will be stale"
             )
         if self.ratio <= 1.0 or self.deviations <= 0 or not 0.0 < self.alpha < 1.0 or self.least < 3:
             raise ConfigurationError(f"{self}: ratio > 1, deviations > 0, 0 < alpha < 1, least >= 3")

@@ -1,8 +1,8 @@
-"""What a node reports of its agents' load, in an amount that does not grow with the agents that do nothing. Pure.
+"""Build a node's load reports, whose size does not grow with the number of idle agents. This module does no I/O.
 
-A report names the agents that have worked lately, and of each group a few of the others; of the rest it says how many
-there are. Invariant: each report is whole. So a node that joins late knows all from the first one, and the next one
-makes up for one that was lost.
+A report lists the recently active agents and a few idle agents of each group. It only counts the other idle agents.
+Every report is complete in itself, so a node that joins late needs only one report, and a lost report is replaced by
+the next.
 """
 
 from __future__ import annotations
@@ -15,16 +15,18 @@ from ._model import Load
 from ._rates import Rates
 
 NAMED = 16
-"""Agents at rest that a report names, of each group: enough to compare others with, also for a node whose release
-does not know that there are more."""
+"""The number of idle agents per group that a report lists.
+
+These are enough for a comparison, even on a node of an older release that ignores the count of unlisted agents.
+"""
 
 
 class Loads:
-    """One node's.
+    """Tracks which agents of this node are active or idle, and builds the reports.
 
     Args:
-        rest_s: seconds without work for which an agent is still named. A value that others remember must be older
-            before they hear no more of it.
+        rest_s: seconds for which an idle agent is still listed. Other nodes must consider its last value stale before
+            it disappears from the reports.
     """
 
     def __init__(self, rest_s: float) -> None:
@@ -34,7 +36,7 @@ class Loads:
         self._resting: dict[str, dict[str, None]] = {}
 
     def take(self, agents: Iterable[AgentStatistics], now: float) -> None:
-        """Takes the counts of agents that are new, or have done something."""
+        """Update the counts of agents that are new or have been active."""
         for agent in agents:
             load = self._rates.of(agent)
             resting = self._resting.setdefault(load.group, {})
@@ -45,7 +47,7 @@ class Loads:
                 self._working[agent.name] = (load, now)
 
     def forget(self, names: Iterable[str]) -> None:
-        """Forgets agents that are gone."""
+        """Remove agents that have stopped."""
         for name in names:
             self._rates.forget(name)
             self._working.pop(name, None)
@@ -53,7 +55,7 @@ class Loads:
                 resting.pop(name, None)
 
     def report(self, now: float) -> tuple[list[Load], Mapping[str, int]]:
-        """The loads since the last report, and by group how many agents rest that are not named."""
+        """Return the loads since the previous report, and the number of unlisted idle agents in each group."""
         loads = [load for load, _ in self._working.values()]
         unnamed: dict[str, int] = {}
         for group, resting in self._resting.items():

@@ -1,14 +1,13 @@
-"""Finds agents that differ from their fleet, by what this node has measured itself. Pure.
+"""The state machine that finds agents that differ from their group, based on this node's own measurements.
 
-An agent is suspected when a measure of it is far above the others' of its group (median and median absolute deviation)
-and above its own past (exponentially weighted mean and variance), for a while. So a fleet that is slow together
-suspects nobody, nor does an observer whose own link is bad: to it all are slow. An agent that always differed, from
-its first value on, has no past of its own and is compared with the others only.
+An agent is suspected if one of its measures stays far above the rest of its group (by median and median absolute
+deviation), and above its own history (by exponentially weighted mean and variance). A fleet that slows down as a whole
+therefore suspects nobody. Neither does an observer with a bad link, to which all agents look slow. An agent that was
+abnormal from its first value has no normal history, and is compared only with its group.
 
-A node does not name all of its agents that have nothing to do, but tells how many there are. Their queues are empty,
-and count as such in the comparison.
+Load reports count most idle agents instead of listing them. These agents enter the comparison with empty queues.
 
-Invariants: values of agents that are not believed alive are forgotten; memory is bounded.
+Memory is bounded, and the values of agents that are not considered alive are discarded.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from ._model import QUEUE, SILENCE, Measured, Suspicion
 
 
 class Reported(NamedTuple):
-    """A node's last report, and since when its reports have come without a gap."""
+    """A node's latest report, and the time since which its reports have arrived without a gap."""
 
     groups: Mapping[str, int]
     at: float
@@ -36,11 +35,7 @@ class Reported(NamedTuple):
 
 
 class Resting:
-    """What one observer has heard.
-
-    Args:
-        config: the settings.
-    """
+    """The number of idle agents on other nodes, according to their load reports."""
 
     def __init__(self, config: WatchConfig) -> None:
         self._config = config
@@ -50,13 +45,13 @@ class Resting:
         return len(self._nodes)
 
     def take(self, node: str, groups: Mapping[str, int], now: float) -> None:
-        """A node's report replaces the one before."""
+        """Replace the node's previous report."""
         last = self._nodes.get(node)
         unbroken = last is not None and now - last.at <= self._config.stale_s
         self._nodes[node] = Reported(groups, now, last.since if last is not None and unbroken else now)
 
     def counts(self, now: float) -> Counter[str]:
-        """How many agents of each group rest, on all nodes that have reported lately."""
+        """Return the number of idle agents in each group, on all nodes with a recent report."""
         total = Counter[str]()
         for reported in self._nodes.values():
             if now - reported.at <= self._config.stale_s:
@@ -64,14 +59,14 @@ class Resting:
         return total
 
     def heard(self, node: str, now: float) -> bool:
-        """Whether the node has reported all the time for as long as it takes to find an agent abnormal."""
+        """Return whether the node has reported without a gap for at least `persist_s`."""
         reported = self._nodes.get(node)
         if reported is None or now - reported.at > self._config.stale_s:
             return False
         return now - reported.since >= self._config.persist_s
 
     def keep(self, nodes: Container[str]) -> None:
-        """Forgets the other nodes."""
+        """Forget all nodes except these."""
         self._nodes = {node: reported for node, reported in self._nodes.items() if node in nodes}
 
 
@@ -79,11 +74,11 @@ Key = tuple[PeerId, str]
 
 
 class Watch:
-    """The state machine of one observer.
+    """The state machine that compares one node's measurements of agents, and finds the outliers.
 
     Args:
-        node: this node's name: it never suspects its own agents.
-        peers: the living agents.
+        node: this node's name. A node never suspects its own agents.
+        peers: the live agents.
         config: the settings.
     """
 
@@ -100,11 +95,14 @@ class Watch:
         self._anybody_at = -inf
         self._deaf_until = -inf
 
-    # -- what is seen ----------------------------------------------------------------------------------------------
+    # -- measurements ----------------------------------------------------------------------------------------------
 
     def heard(self, who: Witness, now: float) -> None:
-        """A node has reported or answered. If no node was heard for a while, this node itself was deaf, and others'
-        silence counts from now on."""
+        """Record a report or reply from a node.
+
+        If nothing has arrived from any node for a while, this node was cut off itself. The silence of other nodes then
+        counts from now.
+        """
         if who.node != self._node:
             if now - self._anybody_at > max(4 * self.config.report_s, self.config.silent_s / 4):
                 self._deaf_until = now
@@ -113,19 +111,19 @@ class Watch:
             self._heard[who] = now
 
     def late(self, lag_s: float, now: float) -> None:
-        """Called when this node's event loop was late. Its measurements of that time do not count."""
+        """Record a lag of this node's event loop. Measurements from a long lag are discarded."""
         if lag_s > self.config.lag_s:
             self._doubtful_until = now + self.config.persist_s
             for history in self._histories.values():
                 history.forget()
 
     def rest(self, node: str, groups: Mapping[str, int], now: float) -> None:
-        """A node has reported. `groups`: how many of its agents rest that the report does not name, by their group."""
+        """Record how many idle agents of each group a node's report did not list."""
         if len(self._resting) < self.config.max_values:
             self._resting.take(node, groups, now)
 
     def take(self, values: Iterable[Measured], now: float) -> None:
-        """Takes new values, which the next `suspicions` judges."""
+        """Store new values for the next call of `suspicions`."""
         for value in values:
             key = (value.agent, value.measure)
             history = self._histories.get(key)
@@ -136,10 +134,10 @@ class Watch:
                 self._new.append(key)
             history.last, history.at, history.fresh = value, now, True
 
-    # -- what follows ----------------------------------------------------------------------------------------------
+    # -- conclusions -----------------------------------------------------------------------------------------------
 
     def suspicions(self, now: float) -> list[Suspicion]:
-        """The abnormal agents. Forgets agents that are gone."""
+        """Return the abnormal agents, and forget agents that have stopped."""
         self._forget_the_gone()
         self._judge(now)
         if now < self._doubtful_until:
@@ -155,7 +153,7 @@ class Watch:
         return found + silent
 
     def finding(self, kind: str, agent: PeerId, measure: str, now: float) -> Finding:
-        """Checks another node's suspicion against this node's own measurements."""
+        """Check another node's suspicion against this node's own measurements."""
         if now < self._doubtful_until:
             return Finding.UNKNOWN
         if measure == SILENCE and kind == SILENT:
@@ -170,7 +168,7 @@ class Watch:
             return Finding.CONFIRMED
         return Finding.DENIED if history.is_near(self.config, now) else Finding.UNKNOWN
 
-    # -- inside ----------------------------------------------------------------------------------------------------
+    # -- internals -------------------------------------------------------------------------------------------------
 
     def _judge(self, now: float) -> None:
         groups: dict[tuple[str, str], list[History]] = {}
@@ -180,7 +178,7 @@ class Watch:
         resting = self._resting.counts(now) if groups else Counter[str]()
         for (measure, group), mates in groups.items():
             values = [history.last.value for history in mates]
-            if measure == QUEUE:  # more zeros than that change no median
+            if measure == QUEUE:  # Further zeros would not change the median.
                 values += [0.0] * min(resting[group], len(values) + LARGE)
             fleet = Fleet(values, self.config)
             for history in mates:
@@ -189,7 +187,7 @@ class Watch:
                 history.fresh = False
 
     def _silent(self, now: float) -> list[Witness]:
-        """The silent nodes; none if most are silent, because then this node itself is deaf."""
+        """Return the silent nodes. If most nodes are silent, this node is cut off itself, so return none."""
         others = [who for who in self._heard if who.node != self._node]
         since = now - self.config.silent_s
         if self._deaf_until > since:
@@ -206,7 +204,7 @@ class Watch:
         return Finding.DENIED if now - self._heard[who] < self.config.silent_s / 2 else Finding.UNKNOWN
 
     def _rests(self, agent: PeerId, now: float) -> bool:
-        """Whether the agent's node has reported for long enough, and never named it."""
+        """Return whether the agent's node has reported for long enough without listing the agent."""
         node = self.living.nodes().get(agent)
         full = len(self._histories) >= self.config.max_values
         return node is not None and not full and self._resting.heard(node, now)

@@ -1,4 +1,4 @@
-"""One measured value of one agent over time: its normal range, and since when it is outside."""
+"""The history of one measure of one agent, and the baseline of the agent's group."""
 
 from __future__ import annotations
 
@@ -11,20 +11,21 @@ from ._config import WatchConfig
 from ._model import Measured
 
 NORMAL = 1.4826
-"""Standard deviations of a normal distribution in its median absolute deviation."""
+"""The factor that converts the median absolute deviation of a normal distribution to its standard deviation."""
 SPREAD = 0.1
-"""Least standard deviation of a history, as a share of its mean: the luck of few alike values is no norm."""
+"""The minimum standard deviation, as a share of the mean. A few values may be nearly equal by chance."""
 LARGE = 16
-"""Agents of a group from which on it is large."""
+"""The size above which a group counts as large."""
 
 
 class Fleet:
-    """One observer's values of one measure, for all agents of a group.
+    """The values of one measure for all agents of a group.
 
-    A value is compared with the others'. In a large fleet it is compared with all: one value more moves no median.
+    A value is compared with the other agents' values. In a large group, it is compared with all values, because one
+    more value hardly moves the median.
 
     Args:
-        values: of all.
+        values: the values of all agents.
         config: the settings.
     """
 
@@ -34,7 +35,7 @@ class Fleet:
         self._all = self._describe(values) if len(values) > LARGE else None
 
     def others(self, value: float) -> tuple[float, float] | None:
-        """The others' median, and the value above which one is far from it; None when they are too few."""
+        """Return the median of the other values and the outlier threshold, or None if there are too few values."""
         if self._all is not None:
             return self._all
         others = list(self._values)
@@ -50,15 +51,15 @@ class Fleet:
 
 @dataclass(slots=True)
 class History:
-    """One observer's values of one measure, for one agent.
+    """The history of one measure for one agent, as one observer sees it.
 
     Attributes:
         last: the newest value.
-        at: when it came.
-        far_since: since when it has been far, without a break; `inf` when it is not.
-        near_since: since when it has been clearly not far; `inf` when it is not.
-        far: values since then.
-        fresh: the newest value was not judged yet.
+        at: the arrival time of the newest value.
+        far_since: the start of the current run of outliers, or `inf`.
+        near_since: the start of the current run of clearly normal values, or `inf`.
+        far: the number of outliers in the current run.
+        fresh: whether the newest value has yet to be classified.
     """
 
     last: Measured
@@ -72,7 +73,7 @@ class History:
     fresh: bool = True
 
     def judge(self, fleet: Fleet, config: WatchConfig, now: float) -> None:
-        """Takes the newest value in. Without enough others to compare with nothing is said either way."""
+        """Classify the newest value. Without enough peers, it is neither an outlier nor normal."""
         value = self.last.value
         others = fleet.others(value)
         if others is None:
@@ -90,16 +91,16 @@ class History:
             self._learn(value, config)
 
     def forget(self) -> None:
-        """Begins anew: neither far nor near."""
+        """Reset both runs."""
         self.far_since = self.near_since = inf
         self.far = 0
 
     def is_far(self, config: WatchConfig, now: float, share: float = 1.0) -> bool:
-        """Whether it has been far for `share` of the time that it takes."""
+        """Return whether the value has been an outlier for `share` of the required time."""
         return self.far >= 3 * share and now - self.far_since >= config.persist_s * share
 
     def is_near(self, config: WatchConfig, now: float) -> bool:
-        """Whether it has been clearly normal as long as it would take to be abnormal."""
+        """Return whether the value has been clearly normal for `persist_s`."""
         return now - self.near_since >= config.persist_s
 
     def _is_unlike_itself(self, value: float, config: WatchConfig) -> bool:

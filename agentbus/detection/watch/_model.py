@@ -1,4 +1,4 @@
-"""Measurements and suspicions of agents: frozen values."""
+"""Immutable values for measurements and suspicions."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from ...faults import SLOW
 from ...peers import PeerId
 
 LATENCY = "latency"
-"""Mean seconds that an agent's handlers took."""
+"""The mean duration of an agent's handlers, in seconds."""
 ERRORS = "errors"
-"""The share of its messages that an agent did not handle well."""
+"""The share of an agent's messages that failed or were dropped."""
 QUEUE = "queue"
-"""Messages that wait in its mailboxes."""
+"""The number of messages in an agent's mailboxes."""
 REPLY = "reply"
-"""Seconds until a node answered a probe, as the observer saw it."""
+"""The round-trip time of a probe, in seconds."""
 LAG = "lag"
-"""Seconds by which a node's event loop is late."""
+"""The lag of a node's event loop, in seconds."""
 SILENCE = "silence"
-"""Nothing heard of a node though it is believed alive."""
+"""The absence of messages from a node that is considered alive."""
 
 
 class Measured(NamedTuple):
@@ -27,12 +27,12 @@ class Measured(NamedTuple):
 
     Attributes:
         agent: the agent.
-        node: that hosts it.
+        node: the node that hosts the agent.
         measure: the measure's name. Larger values are worse.
         value: the number, in the measure's unit.
-        group: agents of one group do alike work, and are compared with one another.
+        group: the name of a group of agents that do similar work, and are compared with each other.
         kind: the kind of fault if the value is too large.
-        floor: values below are never abnormal, in the measure's unit.
+        floor: values below this limit are never abnormal. It has the measure's unit.
     """
 
     agent: PeerId
@@ -48,11 +48,11 @@ class Load(NamedTuple):
     """A node's report about one of its agents.
 
     Attributes:
-        agent: its name.
-        group: agents with the same behaviors are of one group.
-        latency_s: mean seconds a message took since the report before; below 0: it handled none.
-        error_rate: the share that was not handled well; below 0: there was none.
-        queued: messages that wait.
+        agent: the agent's name.
+        group: the agent's group. Agents with the same behaviors form a group.
+        latency_s: the mean seconds per message since the previous report. It is negative if there was no message.
+        error_rate: the share of messages that failed. It is negative if there was no message.
+        queued: the number of waiting messages.
     """
 
     agent: str
@@ -63,12 +63,12 @@ class Load(NamedTuple):
 
     @property
     def rests(self) -> bool:
-        """Whether it has handled nothing, and nothing waits."""
+        """Whether the agent is idle, with no handled and no waiting messages."""
         return self.latency_s < 0 and self.error_rate < 0 and not self.queued
 
 
 class Suspicion(NamedTuple):
-    """An agent that is abnormal in this node's eyes, and has been for a while."""
+    """An agent that this node has measured as abnormal for some time."""
 
     kind: str
     agent: PeerId
@@ -80,5 +80,5 @@ class Gauges(Protocol):
     """An application's own measurements of agents, for example their backlogs. Best effort."""
 
     def measured(self) -> Iterable[Measured]:
-        """The present values, of agents on any node. Called once for each report; must not wait."""
+        """Return the current values for agents on any node. It is called once per report, and must not block."""
         ...

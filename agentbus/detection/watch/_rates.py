@@ -1,4 +1,4 @@
-"""Turns a node's running counts into rates since the last reading. Pure."""
+"""Convert a node's cumulative counters to rates since the previous reading. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from ._model import ERRORS, LATENCY, QUEUE, Load, Measured
 
 
 class Rates:
-    """One node's."""
+    """Computes each agent's load from the change in its counters."""
 
     def __init__(self) -> None:
         self._before: dict[str, tuple[int, int, float]] = {}
 
     def since(self, statistics: NodeStatistics) -> list[Load]:
-        """The load of each agent since the last call. Ticks do not count, only messages."""
+        """Return the load of each agent since the previous call. Only messages count, and timer ticks do not."""
         for name in self._before.keys() - statistics.agents.keys():
             self.forget(name)
         return [self.of(agent) for _, agent in sorted(statistics.agents.items())]
 
     def of(self, agent: AgentStatistics) -> Load:
-        """The load of one agent since the last call for it."""
+        """Return the load of one agent since the previous call for that agent."""
         counts, old = _counts(agent), self._before.get(agent.name, (0, 0, 0.0))
         self._before[agent.name] = counts
         handled, errors, busy_s = counts[0] - old[0], counts[1] - old[1], counts[2] - old[2]
@@ -39,7 +39,7 @@ class Rates:
         )
 
     def forget(self, name: str) -> None:
-        """Forgets an agent that is gone."""
+        """Remove an agent that has stopped."""
         self._before.pop(name, None)
 
 
@@ -57,7 +57,7 @@ def _group(agent: AgentStatistics) -> str:
 
 
 def measured(loads: Iterable[Load], node: str, epoch: int, config: WatchConfig) -> list[Measured]:
-    """A node's report, as numbers to compare."""
+    """Convert a node's report to measurements that can be compared."""
     values: list[Measured] = []
     for load in loads:
         agent = PeerId(load.agent, epoch)
