@@ -1,3 +1,3 @@
-"""Writing agents: decorators, `Agent`, `Context` and its verbs, bidding policies, middleware, supervision."""
+"""The API for writing agents: decorators, `Agent`, `Context`, bidding policies, middleware and supervision."""
 
 __all__: list[str] = []

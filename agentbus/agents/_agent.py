@@ -1,6 +1,7 @@
-"""An agent: its arguments, its behaviors, how it is supervised. No I/O: a node hosts it.
+"""The `Agent` base class, and the functions that rebuild an agent after a failure.
 
-The class and the arguments it was first made with are kept, so that a restart can make a new instance.
+An agent does no I/O by itself; a node hosts it. Each instance stores its constructor arguments, so that a restart can
+create a new instance.
 """
 
 from __future__ import annotations
@@ -18,15 +19,15 @@ _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 
 
 class Agent:
-    """The base of all agents. Has no ``__init__``: there is no ``super().__init__()`` to forget.
+    """The base class of all agents. It has no ``__init__``, so subclasses need not call ``super().__init__()``.
 
     Attributes:
-        behaviors: what the class does, collected from its decorators.
-        supervision: what happens when a behavior fails; override it in the class.
-        version: semantic version, shown by `agentbus ps` and discovery.
-        work_limit: how many functions of `Context.work` run at once; the next one waits.
-        description: shown there, too; by default the first line of the class's docstring.
-        named_after_node: whether an agent that is given no name takes its node's, not its class's.
+        behaviors: the behaviors of the class, collected from its decorators.
+        supervision: what happens when a behavior fails. Override it in your class.
+        version: the semantic version, shown by `agentbus ps` and by service discovery.
+        work_limit: how many functions of `Context.work` may run at once. Further calls wait.
+        description: the text shown beside the version. The default is the first line of the class's docstring.
+        named_after_node: whether the default name of the agent is the node's name instead of the class's name.
     """
 
     behaviors: ClassVar[Behaviors] = Behaviors()
@@ -46,7 +47,7 @@ class Agent:
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
         if not isinstance(vars(cls).get("behaviors", cls.behaviors), Behaviors):
-            raise DefinitionError(f"{cls.__qualname__}.behaviors: that is what its decorators say: take another name")
+            raise DefinitionError(f"{cls.__qualname__}.behaviors is reserved by `Agent`. Rename your attribute.")
         unwrap(cls)
         bring(cls, Agent)
         cls.behaviors = specs_of(cls)
@@ -54,8 +55,7 @@ class Agent:
             cls.description = (cls.__doc__ or "").strip().partition("\n")[0]
 
     def policy(self, name: str) -> PolicyState:
-        """The state of one of this agent's policies, by the method's name. Its weight may be changed while the agent
-        runs.
+        """Returns the state of the bidding policy of the method `name`. You can change its weight while the agent runs.
 
         Raises:
             AgentNotFound: no method of that name has a policy.
@@ -64,12 +64,12 @@ class Agent:
 
 
 def default_name(kind: type[Agent]) -> str:
-    """The name an agent gets unless it is given one: its class's in kebab case, ``http-probe`` for ``HTTPProbe``."""
+    """Returns the default name of an agent: its class name in kebab case, such as ``http-probe`` for ``HTTPProbe``."""
     return in_kebab_case(kind.__name__)
 
 
 def in_kebab_case(name: str) -> str:
-    """``http-probe`` for ``HTTPProbe`` and ``http_probe``."""
+    """Converts ``HTTPProbe`` or ``http_probe`` to ``http-probe``."""
     return _WORD.sub("-", name).replace("_", "-").strip("-").lower()
 
 
@@ -80,45 +80,51 @@ def policy_of(agent: Agent, name: str) -> PolicyState:
     if state is None:
         spec = next((spec for spec in type(agent).behaviors.rpc if spec.name == name), None)
         if not isinstance(spec, PolicySpec):
-            raise AgentNotFound(f"{type(agent).__name__} has no policy {name!r}: mark the method @cooperative, say")
+            raise AgentNotFound(
+                f"{type(agent).__name__} has no policy {name!r}. Mark the method with a policy such as @cooperative."
+            )
         state = states[name] = PolicyState(spec)
     return state
 
 
 def again(agent: Agent) -> Agent:
-    """A fresh instance of the agent's class, made of the arguments it was first made of: for another process."""
+    """Creates a successor of the agent from its original constructor arguments, for use in another simulated
+    process.
+    """
     fresh = _fresh(agent)
     vars(agent)["__followed_by__"] = fresh
     return fresh
 
 
 def present(agent: Agent) -> Agent:
-    """The current instance of this agent: itself, or the one that replaced it."""
+    """Returns the current instance of the agent, which is either `agent` or its latest successor."""
     now = agent
     while (fresh := vars(now).get("__followed_by__")) is not None:
         now = fresh
     if now is not agent:
-        vars(agent)["__followed_by__"] = now  # the instances between can be collected
+        vars(agent)["__followed_by__"] = now  # lets the intermediate instances be collected
     return now
 
 
 def renew(agent: Agent) -> None:
-    """Gives the agent the state of a fresh instance. It stays the same object, so other references to it see
-    the new state, and the old one can be collected."""
+    """Resets the agent to the state of a new instance.
+
+    The agent stays the same object, so existing references see the new state and the old state can be collected.
+    """
     fresh = _fresh(agent)
     for name in {name for base in type(agent).__mro__ for name in _slots(base)}:
         if hasattr(fresh, name):
             object.__setattr__(agent, name, getattr(fresh, name))
         elif hasattr(agent, name):
             object.__delattr__(agent, name)
-    # One and the same: the constructor may have handed on methods of `fresh`.
+    # Share the dictionary instead of copying it, because the constructor may have passed on bound methods of `fresh`.
     object.__setattr__(agent, "__dict__", vars(fresh))
 
 
 def _fresh(agent: Agent) -> Agent:
     args, kwargs = vars(agent)["__made_of__"]
     fresh = type(agent)(*args, **kwargs)
-    vars(fresh)["__policies__"] = vars(agent).setdefault("__policies__", {})  # its settings outlive a restart
+    vars(fresh)["__policies__"] = vars(agent).setdefault("__policies__", {})  # policy settings survive a restart
     return fresh
 
 
@@ -128,10 +134,10 @@ def _slots(kind: type) -> tuple[str, ...]:
 
 
 def is_hosted(agent: Agent) -> bool:
-    """Whether a node hosts this very instance."""
+    """Whether a node hosts this instance."""
     return bool(vars(agent).get("__hosted__"))
 
 
 def mark_hosted(agent: Agent, hosted: bool) -> None:
-    """Says whether a node hosts this very instance."""
+    """Records whether a node hosts this instance."""
     vars(agent)["__hosted__"] = hosted

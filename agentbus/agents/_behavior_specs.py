@@ -1,4 +1,4 @@
-"""The frozen specs that decorators make of behaviors, and the endpoint that an `@rpc` is on its class. Pure."""
+"""Immutable descriptions of behaviors, which the decorators create, and the `Endpoint` of an `@rpc`. No I/O."""
 
 from __future__ import annotations
 
@@ -21,31 +21,31 @@ R = TypeVar("R", bound=Message)
 Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
 KeyScope = Literal["node", "realm"]
-MessageType = type[Message]  # in a class with a field `type`, that name is the field
+MessageType = type[Message]  # an alias, because the field `type` below hides the builtin
 MAILBOX = 65536
-"""Messages that a behavior's mailbox holds unless it says otherwise: one read of a socket brings thousands."""
+"""The default capacity of a mailbox, in messages. It is large because one socket read can deliver thousands."""
 
 
 AT_ONCE = 64
-"""Requests that an `@rpc` handles at once if it answers in parts, or one at a time for each key."""
+"""The default concurrency of an `@rpc` that streams its reply or has a `key`."""
 UNREAD_S = 600.0
-"""Seconds after which a streaming reply ends if its reader takes nothing."""
+"""Seconds after which a streaming reply ends if its reader consumes nothing."""
 MAX_DELIVER = 5
-"""Attempts at a durable event whose handler has a defect."""
+"""The default number of attempts at a durable event whose handler fails with a defect."""
 LONGEST_PAUSE_S = 600.0
-"""Seconds between two attempts at most, unless the behavior says otherwise."""
+"""The default upper limit of the delay between two attempts, in seconds."""
 MAILBOX_BYTES = 64 << 20
-"""Bytes that may wait for a behavior unless it says otherwise."""
+"""The default capacity of a mailbox, in bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backoff:
-    """The pauses between attempts at a durable event: ``min(max_s, first_s * factor ** (attempt - 1))`` seconds.
+    """The delay between attempts at a durable event: ``min(max_s, first_s * factor ** (attempt - 1))`` seconds.
 
     Attributes:
-        first_s: the pause after the first attempt.
-        factor: how much longer each pause is than the one before.
-        max_s: the longest pause.
+        first_s: the delay after the first attempt.
+        factor: the factor by which each delay is longer than the previous one.
+        max_s: the longest delay.
     """
 
     first_s: float = 0.2
@@ -53,36 +53,37 @@ class Backoff:
     max_s: float = 30.0
 
     def delay_s(self, attempt: int) -> float:
-        """Seconds to wait after attempt number `attempt`, from 1."""
+        """Returns the seconds to wait after the given attempt. The first attempt is 1."""
         return backoff_s(min(attempt - 1, 64), self.first_s, self.max_s, factor=self.factor)
 
 
 def wrappers(given: object, where: str) -> tuple[late.Middleware, ...]:
-    """The middleware that a program gives. Raises `DefinitionError` for anything but a collection of
-    functions."""
+    """Validates a `middleware=` argument. Raises `DefinitionError` unless it is a collection of functions."""
     if callable(given) or not isinstance(given, Iterable):
         name = getattr(given, "__name__", "...")
-        raise DefinitionError(f"{where}: middleware={name} takes several: write middleware=({name},)")
+        raise DefinitionError(f"{where}: middleware={name} must be a collection: write middleware=({name},)")
     found = tuple(cast("Iterable[late.Middleware]", given))
     for each in found:
         if not callable(each):
-            raise DefinitionError(f"{where}: {each!r} is no middleware: use a function from handler to handler")
+            raise DefinitionError(
+                f"{where}: {each!r} is not a middleware. Use a function that takes and returns a handler."
+            )
     return found
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spec:
-    """The settings of every behavior that takes messages.
+    """The settings that all behaviors that receive messages have in common.
 
     Attributes:
         name: the method's name.
-        type: the message type it takes.
-        concurrency: messages handled at once; 1 keeps their order.
-        mailbox: messages that may wait.
-        mailbox_bytes: bytes that may wait; a larger message is accepted when nothing else waits.
-        overflow: what a full mailbox does with one more.
-        middleware: wrapped round the handler, the first outermost.
-        rate: the most that each sender may send; None for the node's limits.
+        type: the message type that the behavior receives.
+        concurrency: how many messages are handled at once. With 1, they are handled in order.
+        mailbox: how many messages may wait.
+        mailbox_bytes: how many bytes may wait. A larger message is accepted if the mailbox is empty.
+        overflow: what a full mailbox does with a new message.
+        middleware: wraps the handler. The first one is the outermost.
+        rate: the rate limit for each sender, or None for the node's limits.
         unsigned: whether unsigned messages are accepted on a node with signed frames.
     """
 
@@ -99,16 +100,16 @@ class Spec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OnSpec(Spec):
-    """`@on`: hears events of a type.
+    """The settings of an `@on` behavior, which receives events.
 
     Attributes:
-        topic: the topic pattern; `ALL` also hears events without a topic.
-        queue: competing consumers' group, if any.
-        durable: the durable consumer's name; then it hears durable events, and those only.
+        topic: the topic pattern. `ALL` also matches events without a topic.
+        queue: the name of the queue group, if any.
+        durable: the name of the durable consumer. If it is set, the behavior receives only durable events.
         max_deliver: attempts before a durable event is dead-lettered.
-        exact: whether all attempts count; otherwise those that failed with an external cause do not.
-        ack_wait_s: seconds of silence after which a durable event is given to another.
-        backoff: when a failed durable event is tried again.
+        exact: whether all attempts count. Otherwise, attempts that fail for an external cause do not count.
+        ack_wait_s: seconds without a progress report after which a durable event goes to another consumer.
+        backoff: the delay before a failed durable event is retried.
     """
 
     topic: str = ALL
@@ -122,17 +123,17 @@ class OnSpec(Spec):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RpcSpec(Spec):
-    """`@rpc`: answers requests of a type.
+    """The settings of an `@rpc` behavior, which answers requests.
 
     Attributes:
-        reply: the type it answers with.
-        approval: the approval that requests need; empty for none.
-        when: returns whether a request needs it; None: each does.
-        parts: whether it answers in parts.
-        join: makes one answer of the parts.
-        key: returns the key of a request: one request is handled at a time for each.
-        key_scope: whether that holds within the node or across the realm; None if the program did not choose.
-        unread_s: seconds after which a streaming reply ends if its reader takes nothing; None for no limit.
+        reply: the type of the reply.
+        approval: the name of the approval that requests need, or an empty string.
+        when: returns whether a request needs the approval. If it is None, all requests do.
+        parts: whether the reply is streamed.
+        join: combines the chunks of a streaming reply into one message.
+        key: returns the key of a request. Requests with the same key are handled one at a time.
+        key_scope: whether `key` applies within the node or across the realm. None if the program did not choose.
+        unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
     """
 
@@ -149,12 +150,12 @@ class RpcSpec(Spec):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PolicySpec(RpcSpec):
-    """`@cooperative`, `@competitive`, `@hybrid`: answers requests of a type, and calls for proposals for it.
+    """The settings of a `@cooperative`, `@competitive` or `@hybrid` behavior, which is an `@rpc` that also bids.
 
     Attributes:
-        weight: 0 to 1, or a function of the job.
-        strategy: the bid at the weight 1.
-        shares: whether it uses its team's blackboard; None: by the weight.
+        weight: a number from 0 to 1, or a function of the job.
+        strategy: computes the bid for a weight of 1.
+        shares: whether the agent uses its team's blackboard. If it is None, the weight decides.
         cost: the name of the cost method.
     """
 
@@ -166,12 +167,12 @@ class PolicySpec(RpcSpec):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EverySpec:
-    """`@every`: acts on time.
+    """The settings of an `@every` behavior, which runs periodically.
 
     Attributes:
-        period_s: seconds from tick to tick; a tick that takes longer delays the next, ticks never pile up.
-        jitter: the share of the period by which each tick is moved at random, 0 to 1.
-        immediately: the first tick comes at the start, not a period later.
+        period_s: seconds between ticks. A slow tick delays the next one; ticks never pile up.
+        jitter: the fraction of the period, from 0 to 1, by which each tick is shifted at random.
+        immediately: whether the first tick runs at the start instead of one period later.
     """
 
     name: str
@@ -182,7 +183,7 @@ class EverySpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LifecycleSpec:
-    """`@on_start` and `@on_stop`."""
+    """The settings of an `@on_start` or `@on_stop` hook."""
 
     name: str
     when: Literal["start", "stop"]
@@ -190,10 +191,10 @@ class LifecycleSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LifespanSpec:
-    """`@lifespan`.
+    """The settings of a `@lifespan` method.
 
     Attributes:
-        beside: whether it runs beside the agent, in a task of its own; else it is a generator with one `yield`.
+        beside: whether the method runs as a background task. Otherwise it is a generator with one `yield`.
     """
 
     name: str
@@ -208,7 +209,7 @@ class Behaviors:
     """The behaviors of one agent class.
 
     Attributes:
-        needs: the approvals without which it does nothing, by name.
+        needs: the names of the approvals that the agent requires.
     """
 
     on: tuple[OnSpec, ...] = ()
@@ -221,12 +222,12 @@ class Behaviors:
 
     @property
     def has_life(self) -> bool:
-        """Whether anything runs before the agent's first message or after its last."""
+        """Whether the agent has code that runs before its first message or after its last one."""
         return bool(self.start or self.stop or any(not spec.beside for spec in self.lifespans))
 
 
 class Endpoint(Generic[Q, R]):
-    """An `@rpc` as an attribute of the class: its pair of types. Pass it to `request` and `gather`."""
+    """The request type and reply type of an `@rpc`, as in ``Greeter.greet``. Pass it to `request` or `gather`."""
 
     __slots__ = ("name", "reply", "request")
 

@@ -1,19 +1,20 @@
-"""Policies: how an agent answers a call for proposals. Pure.
+"""Bidding policies, which decide how an agent answers a call for proposals. No I/O.
 
-A policy is one number, the weight w: 0 is cooperative, 1 competitive, anything between, or a function of the job,
-hybrid. Let c be the agent's own cost of a job, its queue included; v the most the buyer pays; m the margin that its
-strategy would add to c; p the price that the award rule makes. Then
+A policy is defined by its weight w. A weight of 0 is cooperative, and 1 is competitive. A value in between, or a
+function of the job, is hybrid. Let c be the agent's cost of a job including its queue, v the most that the buyer pays,
+m the margin that the strategy would add to c, and p the price set by the award rule. Then the agent
 
-* it bids ``b = c + w m``;
-* it bids only if ``b <= v`` and ``(1 - w)(v - c) + w (b - c) >= 0``; without a v, at w = 1 when ``b >= c``;
-* it is paid ``b + w (p - b)``;
-* it uses its team's blackboard as ``shares=`` says, by default if w < 0.5.
+* bids ``b = c + w m``;
+* bids only if ``b <= v`` and ``(1 - w)(v - c) + w (b - c) >= 0`` (without v and at w = 1, only if ``b >= c``);
+* is paid ``b + w (p - b)``;
+* uses its team's blackboard according to ``shares=``, by default if w < 0.5.
 
-The weight is the social value orientation of the literature, at the angle ``atan(1 - w)``: D. Griesinger and
-J. Livingston, "Toward a model of interpersonal motivation in experimental games", Behavioral Science 18 (1973);
-W. Schwarting et al., "Social behavior for autonomous vehicles", PNAS 116 (2019).
+The weight corresponds to the social value orientation at the angle ``atan(1 - w)``. See D. Griesinger and J.
+Livingston, "Toward a model of interpersonal motivation in experimental games", Behavioral Science 18 (1973), and W.
+Schwarting et al., "Social behavior for autonomous vehicles", PNAS 116 (2019).
 
-A policy behavior is an `@rpc` that also bids: asked by name, with `request`, it does the job without a bid or a price.
+A policy behavior is an `@rpc` that also bids. If it is called directly with `request`, it does the job without a bid or
+a price.
 """
 
 from __future__ import annotations
@@ -40,11 +41,11 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 REMEMBER = 64
-"""Past bids that a policy keeps: a strategy should follow a market that moves."""
+"""The number of past bids that a policy stores. It is small so that a strategy follows a changing market."""
 FIRST_MARKUP = 0.1
 RAISE = 1.05
 CATCH_UP = 0.5
-"""Of the default strategy, `adaptive`."""
+"""The parameters of the default strategy, `adaptive`."""
 
 Weight = float | Callable[[Q], float]
 
@@ -53,11 +54,11 @@ class Past(NamedTuple):
     """The outcome of one bid.
 
     Attributes:
-        cost: of the job, the queue included.
-        bid: the amount that was asked.
-        won: whether the job was awarded.
+        cost: the cost of the job, including the queue.
+        bid: the amount of the bid.
+        won: whether the agent won the job.
         price: the price of the job.
-        second_price: the price was made of others' bids.
+        second_price: whether the price was derived from the other bids.
     """
 
     cost: float
@@ -68,22 +69,28 @@ class Past(NamedTuple):
 
 
 class Strategy(Protocol):
-    """Returns the bid for w = 1 from the cost, the call's terms, and the outcomes of earlier bids, the newest last."""
+    """A function that computes the bid for a weight of 1.
+
+    It receives the cost, the terms of the call for proposals, and the outcomes of earlier bids, oldest first.
+    """
 
     def __call__(self, cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-        """The bid. Must not block. If it raises, the agent refuses the job."""
+        """Returns the bid. It must not block. If it raises an exception, the agent refuses the job."""
         ...
 
 
 def truthful(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-    """The cost itself: the best bid where the price is made of the others' (Vickrey 1961)."""
+    """Bids the true cost, which is optimal in a second-price auction (Vickrey 1961)."""
     return cost
 
 
 def adaptive(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-    """The default. The truth where the price is made of others' bids; else a markup that grows by a twentieth with each
-    job won and goes half of the way to the price with each job lost: the zero-intelligence-plus traders' rule in its
-    shortest form (D. Cliff, HP Laboratories report HPL-97-91). Never above the job's value where that allows it."""
+    """The default strategy. It bids the true cost in a second-price auction, and otherwise adds a learned markup.
+
+    The markup grows by 5% with each job that is won, and moves halfway towards the price with each job that is lost.
+    This is a minimal form of the zero-intelligence-plus rule (D. Cliff, HP Laboratories report HPL-97-91). The bid
+    exceeds the job's value only if the cost does.
+    """
     if terms.second_price:
         return cost
     markup = FIRST_MARKUP
@@ -93,7 +100,7 @@ def adaptive(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
         if past.won:
             markup *= RAISE
         else:
-            price = min(past.price, past.bid)  # a bid below the price teaches nothing
+            price = min(past.price, past.bid)  # a loss never raises the markup
             markup = max(0.0, markup + CATCH_UP * (price / past.cost - 1 - markup))
     bid = cost * (1 + markup)
     return bid if terms.value is None else min(bid, max(cost, terms.value))
@@ -104,8 +111,8 @@ class Decision(NamedTuple):
 
     Attributes:
         own_cost: the cost of the job alone.
-        cost: the same with the jobs that are still to be done; None if the cost method failed.
-        weight: the weight of this bid; None if it was not reached.
+        cost: the cost including the agent's unfinished jobs, or None if the cost method failed.
+        weight: the weight used for this bid, or None if the decision ended before the weight was computed.
         bid: the amount, or None.
         refusal: the reason for not bidding, or None.
     """
@@ -118,13 +125,10 @@ class Decision(NamedTuple):
 
 
 class PolicyState:
-    """The state of a policy: settings that can be changed while the agent runs, and earlier bids. It outlives restarts.
-
-    Args:
-        spec: the policy as it is written.
+    """The adjustable settings and the bid history of a policy. Get it with `Agent.policy`. It survives restarts.
 
     Attributes:
-        history: the outcomes of its last bids, the newest last; at most `REMEMBER`.
+        history: the outcomes of the last `REMEMBER` bids, oldest first.
     """
 
     def __init__(self, spec: PolicySpec) -> None:
@@ -135,8 +139,9 @@ class PolicyState:
 
     @property
     def weight(self) -> Weight[Any]:
-        """0 for cooperative to 1 for competitive, or a function of the job. Raises `ConfigurationError` for
-        every other value."""
+        """A number from 0 (cooperative) to 1 (competitive), or a function of the job. Assigning any other value raises
+        `ConfigurationError`.
+        """
         return self._weight
 
     @weight.setter
@@ -147,7 +152,9 @@ class PolicyState:
 
     @property
     def strategy(self) -> Strategy:
-        """Returns the bid for the weight 1. Raises `ConfigurationError` for a value that can't be called."""
+        """The function that computes the bid for a weight of 1. Assigning a value that is not callable raises
+        `ConfigurationError`.
+        """
         return self._strategy
 
     @strategy.setter
@@ -158,14 +165,14 @@ class PolicyState:
 
     @property
     def shares(self) -> bool:
-        """Whether it reads and writes its team's blackboard."""
+        """Whether the agent reads and writes its team's blackboard."""
         if self._spec.shares is not None:
             return self._spec.shares
         return not callable(self._weight) and self._weight < 0.5
 
     @property
     def word(self) -> str:
-        """``cooperative``, ``competitive`` or ``hybrid``, by the weight of this moment, for people."""
+        """A label for the current weight: ``cooperative``, ``competitive`` or ``hybrid``."""
         if callable(self._weight):
             return "hybrid by the job"
         return {0.0: "cooperative", 1.0: "competitive"}.get(self._weight, f"hybrid {self._weight:g}")
@@ -191,7 +198,7 @@ class PolicyState:
             cost = float(own) + queue
             step = "weight"
             given = self._weight
-            if callable(given):  # else it was looked at when it was set
+            if callable(given):  # a constant weight was validated when it was set
                 weight = given(job)
                 if wrong := invalid("the weight of", weight, 1.0, name):
                     return Decision(cost=cost, weight=weight, refusal=wrong)
@@ -217,25 +224,28 @@ class PolicyState:
 
 
 def reluctance(cost: float, bid: float, weight: float, value: float | None) -> str:
-    """The reason for an agent not to bid; empty if it bids."""
+    """Returns the reason why the agent does not bid, or an empty string if it bids."""
     if value is None:
         worth = bid - cost if weight == 1 else 0.0
     elif bid > value:
         return f"it would ask {bid:g}, more than the job's value {value:g}"
     else:
         worth = (1 - weight) * (value - cost) + weight * (bid - cost)
-    return "" if worth >= 0 else f"at cost {cost:g} and bid {bid:g} it is worth {worth:g} to it"
+    return "" if worth >= 0 else f"at cost {cost:g} and bid {bid:g} it is worth only {worth:g} to the agent"
 
 
 # -- the decorators ----------------------------------------------------------------------------------------------------
 
 
 class Policy(Rpc[Q, R]):
-    """The descriptor that a policy decorator leaves in the class: an `Rpc` that has a cost."""
+    """The descriptor that a policy decorator creates. It is an `Rpc` with a cost method."""
 
     def cost(self, function: Callable[[A, Q], float | None], /) -> Callable[[A, Q], float | None]:
-        """Marks the method that returns the cost of a job, at least 0, or None if the agent can't do it. It runs for
-        each call for proposals, so it must be quick. Raises `DefinitionError`."""
+        """Marks the method that returns the cost of a job, or None if the agent cannot do the job.
+
+        The cost must not be negative. The method runs for each call for proposals, so it must be fast. Raises
+        `DefinitionError` if the method is not suitable.
+        """
         spec = cast("PolicySpec", self.spec)
         name = getattr(function, "__name__", "")
         if isinstance(cast("object", function), Rpc) or not callable(function) or not name.isidentifier():
@@ -243,7 +253,7 @@ class Policy(Rpc[Q, R]):
         if inspect.iscoroutinefunction(function):
             raise DefinitionError(f"@{spec.name}.cost at {name}: a coroutine: write `def`, without async")
         if name.startswith("__"):
-            raise DefinitionError(f"@{spec.name}.cost at {name}: Python renames it: begin it with one underscore")
+            raise DefinitionError(f"@{spec.name}.cost at {name}: Python mangles this name. Use one underscore.")
         try:
             inspect.signature(function).bind(*range(1 if isinstance(cast("object", function), staticmethod) else 2))
         except TypeError:
@@ -252,7 +262,9 @@ class Policy(Rpc[Q, R]):
                 f"@{spec.name}.cost at {name}: takes ({takes}): write `def name(self, job) -> float | None`"
             ) from None
         if spec.cost:
-            raise DefinitionError(f"@{spec.name}.cost at {name}: {spec.cost!r} is its cost already: write one")
+            raise DefinitionError(
+                f"@{spec.name}.cost at {name}: {spec.cost!r} is already its cost method. Keep only one."
+            )
         self.spec: RpcSpec = replace(spec, cost=name)
         return function
 
@@ -271,17 +283,16 @@ def cooperative(
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
-    """Marks a method that does jobs, and bids the agent's true cost for them: ``async def name(self, job, ctx) ->
-    Result``.
+    """Marks a method that does jobs and bids their true cost: ``async def name(self, job, ctx) -> Result``.
 
-    Another method, marked ``@name.cost``, returns the cost of a job, or None when the agent can't do it. The same as
-    `hybrid` with the weight 0.
+    Mark a second method with ``@name.cost``. It returns the cost of a job, or None if the agent cannot do the job. This
+    decorator is the same as `hybrid` with a weight of 0.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
-        shares: whether the agent shares its knowledge with its team; by default while the weight is below 0.5.
-        concurrency: as for `rpc`; the agent is busy when it has so many jobs.
+        shares: whether the agent uses its team's blackboard. By default it does if the weight is below 0.5.
+        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.
@@ -290,7 +301,7 @@ def cooperative(
         join: as for `rpc`.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
     mark = rpc(
         job,
@@ -321,15 +332,15 @@ def competitive(
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
-    """Marks a method that does jobs, and bids what its strategy says. The same as `hybrid` with the weight 1.
+    """Marks a method that does jobs and bids according to a strategy. This is `hybrid` with a weight of 1.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
         strategy: the bid as a function of the cost, the terms of the call and earlier results; see
             `agentbus.policies.adaptive`.
-        shares: whether the agent shares its knowledge with its team; by default while the weight is below 0.5.
-        concurrency: as for `rpc`; the agent is busy when it has so many jobs.
+        shares: whether the agent uses its team's blackboard. By default it does if the weight is below 0.5.
+        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.
@@ -338,7 +349,7 @@ def competitive(
         join: as for `rpc`.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
     mark = rpc(
         job,
@@ -370,15 +381,15 @@ def hybrid(
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
 ) -> Callable[[Answer[A, Q, R]], Policy[Q, R]]:
-    """Marks a method that does jobs, and bids between the agent's cost and what its strategy says.
+    """Marks a method that does jobs and bids between the true cost and the strategy's bid.
 
     Args:
         job: the protobuf type of the job.
         result: the protobuf type of the result.
-        weight: from 0, the cost, to 1, the strategy's bid; or a function of the job.
-        strategy: the bid at the weight 1, as for `competitive`.
-        shares: whether the agent shares its knowledge with its team; required when the weight is a function.
-        concurrency: as for `rpc`; the agent is busy when it has so many jobs.
+        weight: a number from 0 (bid the cost) to 1 (bid as the strategy does), or a function of the job.
+        strategy: computes the bid for a weight of 1, as for `competitive`.
+        shares: whether the agent uses its team's blackboard. Required if the weight is a function.
+        concurrency: as for `rpc`. The agent counts as busy when it has this many jobs.
         mailbox: as for `rpc`.
         overflow: as for `rpc`.
         middleware: as for `rpc`.
@@ -387,7 +398,7 @@ def hybrid(
         join: as for `rpc`.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
     mark = rpc(
         job,
@@ -404,7 +415,7 @@ def hybrid(
         if invalid("the weight", weight, 1.0):
             raise DefinitionError(f"@hybrid: weight={weight!r}: use a number from 0 to 1, or a function of the job")
     elif shares is None:
-        raise DefinitionError("@hybrid: the weight is a function: say shares=True or shares=False, too")
+        raise DefinitionError("@hybrid: the weight is a function. Add shares=True or shares=False.")
     return _policy("hybrid", mark, weight, strategy, shares)
 
 

@@ -1,4 +1,4 @@
-"""What the verbs of a context and a node are given: checks it, and says what to write instead."""
+"""Validates the arguments of `request`, `stream`, `delegate` and the other methods that send messages."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ USUAL_S = 1e8
 _TERMS = ("bid_window_s", "deadline_s", "patience_s", "team", "value")
 """The arguments of `delegate` that `stream` takes with ``award=``."""
 _WORDS = ("award", "budget", "idle_s", "timeout_s", "to")
-"""The other arguments that `stream` takes by name."""
+"""The other keyword arguments of `stream`."""
 
 
 def route_to(
@@ -44,8 +44,7 @@ def route_to(
 
 
 def names_of(to: object) -> list[str] | None:
-    """The names of agents that are to be asked, each once; None for all. Raises `ConfigurationError`,
-    `SubjectError`."""
+    """Returns the unique agent names in `to`, or None for all agents. Raises `ConfigurationError` or `SubjectError`."""
     if to is None:
         return None
     several = isinstance(to, Iterable) and not isinstance(to, str | bytes | type | Agent)
@@ -54,12 +53,12 @@ def names_of(to: object) -> list[str] | None:
         check_recipient(name)
     names = list(dict.fromkeys(names))
     if not names:
-        raise ConfigurationError("to= has no names: name agents, or leave it out to ask all that answer the type")
+        raise ConfigurationError("to= has no names. Name agents, or omit it to ask all agents that answer the type.")
     return names
 
 
 def limits_of(idle_s: float | None, timeout_s: float | None) -> tuple[float, float]:
-    """Both limits; infinite where there is none. Raises `ConfigurationError`."""
+    """Validates both limits and returns them, with infinity in place of None. Raises `ConfigurationError`."""
     for name, seconds in (("idle_s", idle_s), ("timeout_s", timeout_s)):
         if seconds is None:
             continue
@@ -72,12 +71,12 @@ def limits_of(idle_s: float | None, timeout_s: float | None) -> tuple[float, flo
 def check_timeout(name: str, seconds: Any) -> None:
     """Raises `ConfigurationError` unless the value is a finite duration."""
     if not (is_number(seconds) and isfinite(seconds)):
-        raise ConfigurationError(f"{name}={seconds!r}: every wait has a deadline: use a number of seconds")
+        raise ConfigurationError(f"{name}={seconds!r} is not a valid timeout. Use a finite number of seconds.")
     check_duration(name, seconds)
 
 
 def is_number(given: Any) -> bool:
-    """Whether it can be compared with numbers."""
+    """Whether the value can be compared with numbers."""
     try:
         return bool(given < 0) or True
     except TypeError:
@@ -85,8 +84,7 @@ def is_number(given: Any) -> bool:
 
 
 def check_recipient(to: object, several: str = "") -> None:
-    """Raises `SubjectError` if `to` is not a string. The text has the agent's name where it is known, and `several`
-    where there is more than one."""
+    """Raises `SubjectError` if `to` is not a string. If `to` is a collection, `several` is added to the message."""
     if isinstance(to, str):
         return
     if isinstance(to, list | tuple | set | frozenset):
@@ -99,7 +97,7 @@ def check_recipient(to: object, several: str = "") -> None:
 
 
 def rule_of(award: object) -> AwardRule:
-    """The rule, the lowest bid for None. Raises `ConfigurationError` for anything else."""
+    """Validates an award rule. Returns `lowest_bid()` for None, and raises `ConfigurationError` for other types."""
     if award is None:
         return lowest_bid()
     if not isinstance(award, AwardRule):
@@ -109,7 +107,9 @@ def rule_of(award: object) -> AwardRule:
 
 
 def check_team(team: object) -> None:
-    """Raises `SubjectError`, `ConfigurationError`: a team's name is its blackboard's, and so an agent's."""
+    """Validates a team name, which also names the team's blackboard agent. Raises `SubjectError` or
+    `ConfigurationError`.
+    """
     if not isinstance(team, str):
         raise ConfigurationError(f"team={team!r}: use a name")
     if team:
@@ -123,16 +123,19 @@ def check_terms(terms: dict[str, Any], award: AwardRule | None) -> None:
             use = f": use {', '.join(_WORDS if award is None else _TERMS)}"
             raise DefinitionError(f"stream: unknown argument {word}{meant(word, (*_WORDS, *_TERMS)) or use}")
         if award is None:
-            raise ConfigurationError(f"stream: {word}= is for jobs: write award=lowest_bid(), too")
+            raise ConfigurationError(f"stream: {word}= is only for jobs. Add award=lowest_bid().")
 
 
 def names_stream(error: AgentBusError) -> bool:
-    """Whether an agent has refused a request because it answers in parts."""
-    return isinstance(error, SchemaMismatch) and "ask it by `stream`" in str(error)
+    """Whether an agent refused a request because it streams its reply."""
+    # Older nodes do not send `needs_stream`, only these words.
+    return isinstance(error, SchemaMismatch) and (error.needs_stream or "ask it by `stream`" in str(error))
 
 
 def pair_of(what: object, reply: object, verb: str = "request") -> tuple[Message, type[Message]]:
-    """The message and the type of its answer, as they were given to a method of that name. Raises `DefinitionError`."""
+    """Returns the request and the reply type from the first two arguments of the method `verb`. Raises
+    `DefinitionError`.
+    """
     if isinstance(what, Endpoint):
         endpoint = cast("Endpoint[Message, Message]", what)
         if not isinstance(reply, endpoint.request):

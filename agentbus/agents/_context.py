@@ -1,8 +1,4 @@
-"""The context of a running behavior: its agent, its message, and the methods to send messages.
-
-A context belongs to one message, or to one tick or start. It may be kept for as long as the agent runs. Messages that
-are sent through it count as caused by that message: they carry its cause, origin, budget, trace and deadline.
-"""
+"""`Context`, through which a handler inspects its message, sends messages and uses the services of its node."""
 
 from __future__ import annotations
 
@@ -32,19 +28,18 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """How a message came: the attempt at a durable event and, where frames are signed, the frame's place among those of
-    its sender to this subject.
+    """Delivery details of a durable event or a signed message.
 
     Attributes:
-        attempt: 1 for the first attempt, and for live messages. Above 1, a handler may have begun with the event
+        attempt: the number of this attempt. It is 1 for live messages. Above 1, a handler may have started the event
             before.
-        last: whether a defect of the handler now sends the event to the dead letters.
-        sequence: the event's number in its stream; 0 for live messages.
-        number: the frame's number among those of this sender, in its present lifetime, to this subject, from 1; 0 where
-            frames are not signed.
-        skipped: the number of live frames just before this one that had not come yet. In a queue group, other members
-            usually got them.
-        late: whether a later live frame came before this one.
+        last: whether a defect in the handler would turn the event into a dead letter.
+        sequence: the event's sequence number in its stream, or 0 for live messages.
+        number: the position of the frame, from 1, among the frames that the sender has sent to this subject since it
+            started. It is 0 if frames are not signed.
+        skipped: how many live frames directly before this one have not arrived. In a queue group, other members usually
+            received them.
+        late: whether a later live frame arrived before this one.
     """
 
     attempt: int
@@ -56,10 +51,11 @@ class Delivery:
 
 
 class Context(Speaker):
-    """Describes the message that a behavior handles, and sends others.
+    """Describes the message that a behavior is handling, and sends further messages. Every handler receives one.
 
-    A context belongs to one message, tick or start. It may be kept: messages that are sent through it later still count
-    as caused by that message.
+    A context belongs to one message, tick or start, and you may keep it for as long as the agent runs. Messages that
+    are sent through it count as caused by its message. They carry that message's cause, origin, budget, trace and
+    deadline.
     """
 
     __slots__ = ("_attempt", "_host", "_inbound", "_index")
@@ -93,8 +89,9 @@ class Context(Speaker):
 
     @property
     def epoch(self) -> int:
-        """The node's start time in milliseconds since 1970, with 20 random bits below. It identifies this lifetime of
-        the node."""
+        """An identifier of this run of the node: its start time in milliseconds since 1970, followed by 20 random
+        bits.
+        """
         return self._host.epoch
 
     @property
@@ -104,25 +101,30 @@ class Context(Speaker):
 
     @property
     def sender(self) -> str:
-        """The sender's name; empty for a foreign client, and outside a message. Without signed frames it is a claim."""
+        """The sender's name. It is empty for a plain NATS client and outside a message, and is verified only if frames
+        are signed.
+        """
         return self._inbound.frame.source if self._inbound else ""
 
     @property
     def sender_key(self) -> bytes:
-        """The public key that signed the message, 32 bytes; empty where frames are not signed."""
+        """The 32-byte public key that signed the message. It is empty if frames are not signed."""
         opened = self._inbound.opened if self._inbound else None
         return opened.key if opened is not None else b""
 
     @property
     def sender_epoch(self) -> int:
-        """The `epoch` of the sender's node; 0 for a foreign client, and outside a message."""
+        """The `epoch` of the sender's node. It is 0 for a plain NATS client and outside a message."""
         inbound = self._inbound
         return inbound.frame.epoch if inbound and inbound.frame.source else 0
 
     @property
     def message_id(self) -> str:
-        """``sender:epoch:sequence`` of the message. Of a foreign client's durable event it is the ``Nats-Msg-Id``, or
-        else the event's number in the stream. Empty for other messages of foreign clients, and outside a message."""
+        """The id of the message, in the form ``sender:epoch:sequence``.
+
+        For a durable event from a plain NATS client, it is the ``Nats-Msg-Id`` header or else the stream sequence
+        number. It is empty for other messages from plain clients, and outside a message.
+        """
         inbound = self._inbound
         if inbound is None:
             return ""
@@ -130,12 +132,12 @@ class Context(Speaker):
 
     @property
     def subject(self) -> str:
-        """The subject that the message came on; empty outside a message."""
+        """The subject on which the message arrived. It is empty outside a message."""
         return self._inbound.subject if self._inbound else ""
 
     @property
     def topic(self) -> str:
-        """The topic of the event; empty when it has none."""
+        """The topic of the event, or an empty string."""
         return self._host.port.bus.subjects.topic(self._inbound.subject) if self._inbound else ""
 
     @property
@@ -145,9 +147,11 @@ class Context(Speaker):
 
     @property
     def trace(self) -> str:
-        """The W3C traceparent of the message: the one that came with it, or else one that follows from the ids of the
-        first message of its chain and of itself. Empty outside a message, and for live messages of foreign clients
-        without one."""
+        """The W3C traceparent of the message.
+
+        If the message carried none, it is derived from the ids of this message and the first message of its chain. It
+        is empty outside a message, and for live messages from plain NATS clients that sent none.
+        """
         inbound = self._inbound
         if inbound is None:
             return ""
@@ -156,40 +160,46 @@ class Context(Speaker):
 
     @property
     def cause(self) -> str:
-        """The id of the message whose handler has sent this one; empty for a first message."""
+        """The id of the message whose handler sent this message. It is empty for the first message of a chain."""
         return self._inbound.frame.cause(self._index).message if self._inbound else ""
 
     @property
     def origin(self) -> str:
-        """The sender of the first message of the chain that led here; empty for a foreign client, and outside a
-        message. Like `sender`, it is a claim where frames are not signed, and the claim of the sender where they
-        are."""
+        """The sender of the first message in this chain. It is empty for a plain NATS client and outside a message.
+
+        The value is not verified. If frames are signed, you know only that `sender` has claimed it.
+        """
         inbound = self._inbound
         return sender_of(inbound.caused(self._index).first) if inbound is not None else ""
 
     @property
     def budget(self) -> str:
-        """The name of the budget that pays for this message; empty for none. It pays for the messages that are sent
-        through this context, too."""
+        """The name of the budget that pays for this message and for messages sent through this context, or an empty
+        string.
+        """
         payment = self._inbound.frame.cause(self._index).budget if self._inbound else None
         return "" if payment is None else payment.name
 
     @property
     def budget_owner(self) -> str:
-        """The agent or node that has set `budget`; empty without one. Like `origin`, it is a claim. Only a budget that
-        was declared (`agentbus.conversations.declare`) is checked, when a model is to be paid from it."""
+        """The agent or node that set `budget`, or an empty string.
+
+        Like `origin`, the value is not verified. It is checked only when a model call is charged to a budget that was
+        declared with `agentbus.conversations.declare`.
+        """
         payment = self._inbound.frame.cause(self._index).budget if self._inbound else None
         return "" if payment is None else payment.owner or self.origin
 
     @property
     def deadline_s(self) -> float | None:
-        """Seconds until the requester stops waiting; None without a requester."""
+        """Seconds until the requester stops waiting, or None if there is no requester."""
         return self._remaining_s()
 
     @property
     def delivery(self) -> Delivery | None:
-        """The attempt at a durable event, or the place of a signed message among those of its sender; None for other
-        messages, and outside a message."""
+        """The delivery details of a durable event or a signed message. It is None for other messages and outside a
+        message.
+        """
         inbound = self._inbound
         if inbound is None or (inbound.job is None and inbound.opened is None):
             return None
@@ -201,30 +211,32 @@ class Context(Speaker):
 
     @property
     def contract(self) -> Contract | None:
-        """The award that brought this job; None for a request without a call for proposals."""
+        """The contract under which this job was awarded, or None for a request that was not put out to bid."""
         engagement = self._inbound.engagement if self._inbound else None
         if engagement is None:
             return None
         return engagement.contract if isinstance(engagement, ActiveContract) else None
 
-    # -- the surroundings ------------------------------------------------------------------------------------------
+    # -- node services -------------------------------------------------------------------------------------------------
 
     def now(self) -> float:
         """The event loop's time, in seconds: monotonic, and virtual in a simulation."""
         return self._host.port.bus.loop.time()
 
     def clock(self) -> float:
-        """The node's clock: seconds since 1970, virtual in a simulation. It may jump: measure time with `now`."""
+        """Returns the node's wall clock in seconds since 1970, which is virtual in a simulation. It may jump, so use
+        `now` for durations.
+        """
         return self._host.port.bus.clock_us() / 1e6
 
     @property
     def rng(self) -> random.Random:
-        """The agent's random numbers: seeded in a simulation."""
+        """The agent's random number generator, which is seeded in a simulation."""
         return self._host.rng
 
     @property
     def log(self) -> late.FilteringBoundLogger:
-        """A logger with the methods of structlog's, bound to realm, node, agent and, in a message, its id."""
+        """A structlog-style logger that is bound to the realm, the node, the agent and the message id."""
         message_id = self.message_id
         return self._host.log.bind(message_id=message_id) if message_id else self._host.log
 
@@ -235,107 +247,116 @@ class Context(Speaker):
 
     @property
     def electorate(self) -> Electorate | None:
-        """The identities that vote in the realm. None on a node without an identity: votes are counted by name then."""
+        """The identities that may vote in the realm. It is None on a node without an identity, where votes are counted
+        by name.
+        """
         return self._host.electorate
 
     def hear_decisions(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
-        """Calls `take` with each decision that this node's agents make about a job, until the returned function is
-        called. `take` must not wait."""
+        """Subscribes `take` to the bidding decisions of this node's agents, and returns a function that unsubscribes.
+        `take` must not block.
+        """
         return self._host.port.bus.shared(JobRecords).decisions.hand_to(take)
 
     def hear_sent(self, take: Callable[[str, Frame], None]) -> Callable[[], None]:
-        """Calls `take` with the subject and the frame of each message that this node sends, just before it is sent,
-        until the returned function is called. `take` must neither wait nor raise. Plain protobuf is not in frames."""
+        """Calls `take` with the subject and frame of each message just before this node sends it, and returns a
+        function that unsubscribes.
+
+        `take` must not block or raise. Messages sent as plain protobuf have no frame and are not reported.
+        """
         return self._host.port.bus.hand_sealed_to(take)
 
     @property
     def content(self) -> Content:
-        """Data of any size, addressed by its bytes: see `agentbus.content.Content`."""
+        """The content store, for data of any size that is addressed by its hash. See `agentbus.content.Content`."""
         return self._host.content
 
     def session(
         self, name: str, *, limit: int | None = None, overflow: late.Overflow = "summarize"
     ) -> AbstractAsyncContextManager[late.Session]:
-        """Continues a conversation of this agent: see `agentbus.conversations.session`."""
+        """Opens or continues a conversation of this agent. See `agentbus.conversations.session`."""
         return late.session(self, name, limit=limit, overflow=overflow)
 
     def tools(self, wanted: str = "") -> Sequence[late.ToolQuery]:
-        """The tools of other agents whose name, tags or description fit, for ``Model.talk(tools=[...])``. Each turn
-        looks for them anew."""
+        """Selects the tools of other agents by name, tag or description, for ``Model.talk(tools=[...])``. The search is
+        repeated in each turn.
+        """
         return late.wanted(self, wanted)
 
     def statistics(self) -> NodeStatistics:
-        """The present counters of the node and all its agents."""
+        """Returns the current counters of the node and all its agents."""
         return self._host.node_statistics()
 
     def activity(self) -> ActivityTracker:
-        """Finds the agents of this node that have done something since it was last asked, by `ActivityTracker.look`. With
-        thousands of agents it takes far less time than `statistics`."""
+        """Returns a tracker whose `look` method lists the agents of this node that were active since the previous
+        call. With thousands of agents, it is much faster than `statistics`.
+        """
         return self._host.node_activity()
 
     @property
     def transport(self) -> Transport:
-        """The node's transport, for agents that keep streams of their own."""
+        """The node's transport, for agents that manage their own streams."""
         return self._host.port.bus.transport
 
     # -- computing -------------------------------------------------------------------------------------------------
 
     async def work(self, function: Callable[..., R], *args: Any, process: bool = False, takes_s: float = 0.0) -> R:
-        """Runs a computation or a blocking call outside the event loop, so that it does not hold up other agents.
+        """Runs a computation or a blocking call outside the event loop, so that it does not block other agents.
 
-        An agent runs one such function at a time, or as many as its `work_limit` says. The next one waits. If this
-        handler is cancelled, a function in a thread runs to its end, and its result is dropped. A function in a process
-        is interrupted: its `finally` blocks have a second. Until the function has ended, it keeps the `key` of the
-        handler's request, and a stop waits for it before the agent's resources are closed.
+        An agent runs at most `work_limit` such functions at once (one by default), and further calls wait. If the
+        handler is cancelled, a function in a thread runs to its end and its result is dropped. A function in a process
+        is interrupted, and its `finally` blocks get one second. Until the function has ended, it holds the `key` of the
+        handler's request, and a stop waits for it before closing the agent's resources.
 
         Args:
-            function: what to run. The values of a generator function come as a list.
-            args: its arguments. `functools.partial` takes those with names.
-            process: whether it runs in a process, not in a thread. There it uses another processor. The function must
-                be at the top of a module, and its arguments and its result plain values.
-            takes_s: how long it takes in a simulation, in virtual seconds.
+            function: the function to run. The values of a generator function are returned as a list.
+            args: its positional arguments. Use `functools.partial` for keyword arguments.
+            process: run the function in a process instead of a thread, so that it can use another CPU core. The
+                function must be defined at module level, and its arguments and result must be picklable.
+            takes_s: the duration of the call in a simulation, in virtual seconds.
 
         Returns:
-            What the function returns.
+            The function's result.
 
         Raises:
-            Busy: the agent had no place for it until the deadline of the request.
+            Busy: `work_limit` functions were still running at the request's deadline.
             TypeError: the function is async, or can't be sent to a process.
-            ChildProcessError: the process has ended before the function, for want of memory say.
+            ChildProcessError: the process ended before the function did, for example because it ran out of memory.
             RuntimeError: the function called `sys.exit`.
-            Exception: what the function raises.
+            Exception: any exception that the function raises.
         """
         owner = None if self._inbound is None else (self._inbound, self._index)
         return await self._host.work(function, args, process, takes_s, self.deadline_s, owner)
 
     async def step(self, name: str, function: Callable[..., Awaitable[R] | R], *args: Any) -> R:
-        """Does something once in a durable turn, see `rpc`: if another process continues the turn later, it gets the
-        stored result, and the function is not called again. In other handlers, this only calls the function.
+        """Runs a function once in a durable turn (see `rpc`), and stores its result.
 
-        If the process dies during the step, or before its result is stored, the function is called again.
+        If another process resumes the turn, it gets the stored result and does not call the function again. The
+        function is called again only if the process died before the result was stored. Outside a durable turn, this
+        method just calls the function.
 
         Args:
-            name: what it does. Steps of one name are told apart by their order.
-            function: a function, or an async one.
+            name: the name of the step. Steps with the same name are distinguished by their order.
+            function: a regular or async function.
             args: its arguments.
 
         Returns:
-            What the function returns: None, numbers, text, bytes, a protobuf message, or lists and dictionaries of what
-            JSON has. In a durable turn, a tuple comes back as a list.
+            The function's result, which may be None, a number, a string, bytes, a protobuf message, or lists and
+            dictionaries of JSON values. In a durable turn, a tuple is returned as a list.
 
         Raises:
-            Exception: what the function raises. In a durable turn that is stored, too, and is an `AgentBusError`: other
-                exceptions come as `HandlerFailed`.
+            Exception: any exception that the function raises. In a durable turn the error is stored too, and exceptions
+                other than `AgentBusError` are raised as `HandlerFailed`.
         """
         result: Any = function(*args)
         return await result if isawaitable(result) else result
 
     @property
     def working(self) -> int:
-        """How many functions of `work` this agent runs now, those included whose result nobody waits for any more."""
+        """The number of `work` functions that this agent is running, including those whose caller was cancelled."""
         return self._host.working
 
-    # -- speaking --------------------------------------------------------------------------------------------------
+    # -- sending -------------------------------------------------------------------------------------------------------
 
     def _port(self) -> Port:
         return self._host.port

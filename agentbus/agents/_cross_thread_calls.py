@@ -1,4 +1,4 @@
-"""Calls of a node's methods from other threads and event loops."""
+"""Forwards calls of a node's methods from other threads and event loops to the node's own loop."""
 
 from __future__ import annotations
 
@@ -12,32 +12,35 @@ from ..messaging._port import Port
 
 T = TypeVar("T")
 _running_loop = asyncio.events._get_running_loop  # pyright: ignore[reportPrivateUsage]
-"""The event loop of this thread, or None: `asyncio.get_running_loop` raises where there is none."""
+"""Returns the event loop of this thread, or None. `asyncio.get_running_loop` would raise instead."""
 
 
 class OtherLoop(Closed, RuntimeError):
-    """A node was asked for something in an event loop that is not its own. asyncio says that by a `RuntimeError`."""
+    """A node was used from a different event loop. It is also a `RuntimeError`, as asyncio would raise."""
 
 
 def is_elsewhere(port: Port) -> bool:
-    """Whether this runs in another thread or event loop than the node's. `asyncio.get_running_loop` would do, too,
-    but makes a system call each time before Python 3.12: a quarter of the cost of an event."""
+    """Whether the caller runs in a different thread or event loop than the node.
+
+    This avoids `asyncio.get_running_loop`, which makes a system call before Python 3.12. That call would be a quarter
+    of the cost of an event.
+    """
     bus, thread = port.bus, get_ident()
     if thread == bus.thread and bus.loop.is_running():
         return False
     if _running_loop() is not bus.loop:
         return True
-    bus.thread = thread  # the loop was stopped, and goes on in this thread
+    bus.thread = thread  # the loop was stopped and now continues in this thread
     return False
 
 
-# Calls from elsewhere are passed on as a `partial`: a nested function would slow down every call of these methods.
+# Callers pass a `partial`, because a nested function would slow down every call of their method.
 async def in_loop(port: Port, say: Callable[[], Coroutine[Any, Any, T]]) -> T:
-    """Says something in the node's event loop, from wherever this runs. Raises `OtherLoop` when that has ended."""
+    """Runs `say` in the node's event loop, from any thread. Raises `OtherLoop` if that loop is not running."""
     loop = port.bus.loop
-    if not is_elsewhere(port):  # it was only made elsewhere
+    if not is_elsewhere(port):  # only the coroutine was created elsewhere
         return await say()
-    if get_ident() == port.bus.thread and not loop.is_closed():  # it can't go on while this one runs
+    if get_ident() == port.bus.thread and not loop.is_closed():  # two loops cannot run in one thread
         raise OtherLoop(_belongs(port.source, "does not run now"))
 
     async def there() -> T:
@@ -53,4 +56,4 @@ async def in_loop(port: Port, say: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 def _belongs(source: str, which: str) -> str:
-    return f"{source!r} belongs to another event loop, which {which}: start a node in this one, by `async with`"
+    return f"{source!r} belongs to another event loop, which {which}. Start a node in this loop with `async with`."

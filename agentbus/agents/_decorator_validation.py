@@ -1,4 +1,4 @@
-"""What the decorators of behaviors are given: checks it, and says what to write instead."""
+"""Validates the arguments of the behavior decorators. Each error shows the correct usage."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def written(example: str) -> Callable[[F], F]:
-    """Has a decorator say how it is written when its arguments do not fit."""
+    """Makes a decorator show `example` in its error when it is called with the wrong arguments."""
 
     def explain(decorator: F) -> F:
         @wraps(decorator)
@@ -38,20 +38,22 @@ def written(example: str) -> Callable[[F], F]:
 
 
 def check_brackets(first: object, decorator: str, example: str) -> None:
-    """Raises `DefinitionError` when a decorator got the method itself: it would take the method's place, unheard."""
+    """Raises `DefinitionError` if a decorator was used without parentheses, which would silently replace the method."""
     if inspect.isfunction(first):
         raise DefinitionError(f"@{decorator} at {first.__qualname__} needs brackets: write {example}")
 
 
 def check_method(function: Any, decorator: str, arguments: int, write: str) -> str:
-    """The method's name. Raises `DefinitionError` unless it is async and takes so many arguments."""
+    """Returns the method's name. Raises `DefinitionError` unless the method is async and takes `arguments`
+    arguments.
+    """
     name = getattr(function, "__qualname__", repr(function))
     if isinstance(function, Rpc):
         raise DefinitionError(f"@{decorator} at {function.__name__}: it is an @rpc already: write two methods")
     generates = inspect.isasyncgenfunction(function)
     if not inspect.iscoroutinefunction(function) and not (generates and decorator in ("rpc", "lifespan")):
         if decorator == "lifespan" and inspect.isasyncgenfunction(getattr(function, "__wrapped__", None)):
-            raise DefinitionError(f"@lifespan at {name}: leave @asynccontextmanager out: it is one already")
+            raise DefinitionError(f"@lifespan at {name}: @asynccontextmanager is not needed. Remove it.")
         if decorator in ("on_start", "on_stop") and generates:
             raise DefinitionError(f"@{decorator} at {name}: it has a `yield`: write @lifespan in place of @{decorator}")
         raise DefinitionError(f"@{decorator} at {name}: not a coroutine: write `{write}`")
@@ -70,7 +72,7 @@ def check_type(kind: object, where: str) -> None:
         name = type(kind).__name__
         raise DefinitionError(f"{where}: {name}() is not a protobuf message class, but a message: write {name}")
     if isinstance(kind, str):
-        raise DefinitionError(f"{where}: {kind!r} is a text, not a message class: write {kind} without quotes")
+        raise DefinitionError(f"{where}: {kind!r} is a string, not a message class: write {kind} without quotes")
     if not is_message_type(kind):
         raise DefinitionError(f"{where}: {kind!r} is not a protobuf message class: {instead(kind)}")
 
@@ -96,9 +98,9 @@ def check_unread(where: str, unread_s: float | None, *, applies: bool) -> None:
 
 
 def check_approval(where: str, approval: object, when: object) -> None:
-    """Raises `DefinitionError` for an approval without a valid name, and for a `when` that can't decide."""
+    """Raises `DefinitionError` for an invalid approval name or an unusable `when`."""
     if when is not None and (not approval or not callable(when) or inspect.iscoroutinefunction(when)):
-        text = "write approval='payments', say, too" if not approval else "write a function that is not async"
+        text = "add an approval, such as approval='payments'" if not approval else "write a function that is not async"
         raise DefinitionError(f"{where}: when={when!r}: {text}")
     if not approval:
         return
@@ -120,7 +122,7 @@ def check_counts(where: str, decorator: str, **values: object) -> None:
 
 def check_given_name(given: object, label: str, example: str) -> None:
     if not isinstance(given, str):
-        raise SubjectError(f"{label}={given!r}: give it a name, {example!r} say")
+        raise SubjectError(f"{label}={given!r}: give it a name, such as {example!r}")
     check_name(given, label)
 
 
@@ -131,7 +133,7 @@ def check_share(where: str, decorator: str, **values: Any) -> None:
         except TypeError:
             fits = False
         if not fits:
-            raise DefinitionError(f"@{decorator} at {where}: {name}={value!r}: use a share of the period, 0 to 1")
+            raise DefinitionError(f"@{decorator} at {where}: {name}={value!r}: use a fraction of the period, 0 to 1")
 
 
 def check_kinds(where: str, decorator: str, **values: tuple[object, type]) -> None:

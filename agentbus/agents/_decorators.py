@@ -1,7 +1,7 @@
-"""Decorators that mark what an agent does. Pure.
+"""The decorators that mark the behaviors of an agent. No I/O.
 
-A decorator checks its method and stores a spec (`specs`) on it (`marks`); it changes nothing and starts nothing. Errors
-appear when the module is imported: a `DefinitionError` says what to write instead.
+A decorator validates its method and attaches a spec to it (see `_behavior_specs` and `_registration`). It does not
+change or start anything. A mistake raises `DefinitionError` when the user's module is imported.
 """
 
 from __future__ import annotations
@@ -81,34 +81,34 @@ def on(
     rate: Rate | None = None,
     unsigned: Unsigned = "refuse",
 ) -> Callable[[Hear[A, T]], Hear[A, T]]:
-    """Marks a method that hears events: ``async def name(self, message, ctx)``.
+    """Marks a method that receives events: ``async def name(self, message, ctx)``.
 
     Args:
         kind: the protobuf type.
-        topic: a pattern of topics; by default every topic, and events without one. The tokens ``{node}`` and
+        topic: a topic pattern. The default matches all topics and events without a topic. The tokens ``{node}`` and
             ``{agent}`` stand for the names of the node and the agent.
         queue: the name of a queue group: each event goes to one member.
-        durable: the name of a durable consumer. Behaviors with this name share the stored events, in the order of
-            the stream, each at least once. They hear only events published with ``durable=True``.
-        concurrency: events handled at the same time.
-        mailbox: events that may wait. A durable behavior holds at most 256, those in its handler included.
-        mailbox_bytes: the size of the events that may wait. A larger event is accepted when nothing else waits.
-        overflow: what a full mailbox of live events drops: ``"reject"`` the new event, or ``"drop_oldest"``. With fair
-            mailboxes, the sender with the most events in it loses its newest or its oldest one. Durable behaviors
-            always use ``"block"``: they drop nothing, and fetch no more events until there is room.
-        max_deliver: the number of attempts at a durable event, whatever their outcome, before it goes to the dead
-            letters. By default five attempts that end with a defect; after an external cause, such as an unavailable
-            service, an event is tried for a day.
-        ack_wait_s: a durable event goes to another member when its handler's node was silent for so long.
-        backoff: the pauses between attempts at a durable event. By default 0.2 s, doubled each time up to ten minutes;
-            up to half a minute with `max_deliver`.
+        durable: the name of a durable consumer. Behaviors with the same name share the stored events, which are
+            delivered in stream order and at least once. They receive only events published with ``durable=True``.
+        concurrency: how many events are handled at once.
+        mailbox: how many events may wait. A durable behavior holds at most 256, including those being handled.
+        mailbox_bytes: the total size of the events that may wait. A larger event is accepted if the mailbox is empty.
+        overflow: what a full mailbox does with live events. ``"reject"`` drops the new event, and ``"drop_oldest"``
+            drops the oldest one. A fair mailbox drops from the sender with the most waiting events. Durable behaviors
+            always use ``"block"``, which stops fetching until there is room.
+        max_deliver: the number of attempts at a durable event, whatever their outcome, before it becomes a dead letter.
+            By default, an event gets five attempts that end in a defect. After an external failure, such as an
+            unavailable service, it is retried for a day.
+        ack_wait_s: seconds without a report from the handler's node after which a durable event goes to another member.
+        backoff: the delay between attempts at a durable event. By default it starts at 0.2 s and doubles up to ten
+            minutes, or up to 30 s if `max_deliver` is set.
         middleware: wraps this handler.
-        rate: the most that each sender may send to this behavior; overrides the node's `Limits.per_sender`.
-        unsigned: on a node with signed frames, ``"allow"`` also accepts messages of clients that do not sign;
-            `Context.sender` is empty then.
+        rate: the rate limit for each sender. It overrides the node's `Limits.per_sender`.
+        unsigned: on a node with signed frames, ``"allow"`` also accepts unsigned messages, whose `Context.sender` is
+            empty.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
 
     check_brackets(kind, "on", "@on(MessageType)")
@@ -125,9 +125,9 @@ def on(
                 "rejects or drops the oldest"
             )
         if durable is not None and rate is not None:
-            raise DefinitionError(f"@on at {where}: durable events are fetched, not sent: leave rate= out")
+            raise DefinitionError(f"@on at {where}: rate= does not apply to durable events. Remove it.")
         if durable is not None and queue is not None:
-            raise DefinitionError(f"@on at {where}: a durable behavior is shared by its name: leave queue= out")
+            raise DefinitionError(f"@on at {where}: a durable behavior is shared by its name. Remove queue=.")
         try:
             check_topic(topic, pattern=True)
             for label, value in (("queue", queue), ("durable", durable)):
@@ -185,38 +185,41 @@ def rpc(
     key_scope: KeyScope | None = None,
     unread_s: float | None = UNREAD_S,
 ) -> Callable[[Answer[A, Q, R]], Rpc[Q, R]]:
-    """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``. A generator, which yields
-    replies, answers in parts: those that ask by `stream` get each part at once.
+    """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``.
+
+    If the method is a generator, its reply is streamed. Callers that use `stream` receive each chunk as soon as it is
+    yielded.
 
     Args:
         request: the protobuf type of the request.
-        reply: the protobuf type of the answer, or of its parts.
-        concurrency: requests handled at the same time: 1 unless given, 64 for a generator or with `key`.
-        mailbox: requests that may wait; beyond it the requester gets `Busy`.
-        mailbox_bytes: the size of the requests that may wait.
-        overflow: what a full mailbox answers with `Busy`: ``"reject"`` the new request, or ``"drop_oldest"``. With fair
-            mailboxes, it is the newest or the oldest request of the sender with the most requests in it.
+        reply: the protobuf type of the reply, or of its chunks.
+        concurrency: how many requests are handled at once. The default is 1, or 64 for a generator or with `key`.
+        mailbox: how many requests may wait. Further requests fail with `Busy`.
+        mailbox_bytes: the total size of the requests that may wait.
+        overflow: which request a full mailbox answers with `Busy`: the new one (``"reject"``) or the oldest one
+            (``"drop_oldest"``). A fair mailbox picks it from the sender with the most waiting requests.
         middleware: wraps this handler.
-        rate: the most that each sender may send to this behavior; overrides the node's `Limits.per_sender`.
-        unsigned: on a node with signed frames, ``"allow"`` also accepts requests of clients that do not sign;
-            `Context.sender` is empty then.
-        approval: a name such as ``"payments"``: each request waits until a person who may approve that has agreed. The
-            node must host `agentbus.security.approvals.Approvals`. `two_of` makes one to which two people must agree.
-        when: returns whether a request needs the approval; all do unless given. If it raises, the request needs it.
-        key: returns the key of a request, its session say. Requests of one key are handled one after the other, in the
-            order of their arrival, those of different keys at the same time.
-        join: makes one reply of all parts, for those that ask by `request`. They get an error otherwise.
-        durable: for a generator: the turn goes on if its requester leaves, and in another process that hosts the agent
-            if its own dies. The method runs again from its start then, see `Context.step`. Or a function that returns
-            the turn's id: requests of one id get the same answer, and it is given once.
-        key_scope: where `key` holds. With ``"realm"``, all nodes that host the agent handle one request of a key at a
-            time; this needs JetStream. With ``"node"``, each node does so on its own. By default the scope is the
-            node, and a second node that hosts the agent logs a warning.
-        unread_s: for a generator, the seconds after which its reply ends if the reader takes nothing. None switches
-            the limit off. Durable turns have no such limit.
+        rate: the rate limit for each sender. It overrides the node's `Limits.per_sender`.
+        unsigned: on a node with signed frames, ``"allow"`` also accepts unsigned requests, whose `Context.sender` is
+            empty.
+        approval: the name of an approval, such as ``"payments"``. Each request waits until an authorized person has
+            approved it. The node must host `agentbus.security.approvals.Approvals`. Use `two_of` to require two people.
+        when: returns whether a request needs the approval. By default all requests do. If the function raises, the
+            request needs the approval.
+        key: returns the key of a request, such as its session. Requests with the same key are handled one at a time in
+            arrival order. Requests with different keys run concurrently.
+        join: combines all chunks into one reply for callers that use `request`. Without it, those callers get an error.
+        durable: makes a generator a durable turn, which continues if the requester disconnects. If the process dies,
+            another process that hosts the agent runs the method again from the start (see `Context.step`). Pass a
+            function that returns the turn's id to make requests with the same id share one turn.
+        key_scope: where `key` applies. With ``"realm"``, requests with the same key run one at a time across all nodes
+            that host the agent, which needs JetStream. With ``"node"``, each node orders only its own requests. The
+            default is the node, and a second node that hosts the agent then logs a warning.
+        unread_s: for a generator, the seconds after which the reply ends if the reader consumes nothing. None disables
+            the limit. Durable turns have no such limit.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
 
     def mark(function: Answer[A, Q, R]) -> Rpc[Q, R]:
@@ -234,10 +237,10 @@ def rpc(
             if value is not None and not callable(value):
                 raise DefinitionError(f"@rpc at {where}: {name}={value!r}: write a function")
         if join is not None and not parts:
-            raise DefinitionError(f"@rpc at {where}: join= makes one answer of parts, and this method yields none")
+            raise DefinitionError(f"@rpc at {where}: join= needs a generator, but this method does not yield.")
         if durable and (not parts or key is not None):
-            why = "leave key= out, and use ctx.session" if parts else "this method yields none"
-            raise DefinitionError(f"@rpc at {where}: durable= is for answers in parts: {why}")
+            why = "leave key= out, and use ctx.session" if parts else "this method does not yield"
+            raise DefinitionError(f"@rpc at {where}: durable= is for streaming replies: {why}")
         check_key_scope(where, key, key_scope)
         check_unread(where, unread_s, applies=parts and not durable)
         at_once = concurrency if concurrency is not None else AT_ONCE if parts or key is not None else 1
@@ -271,17 +274,17 @@ def rpc(
     return mark
 
 
-@written("@every(10.0), for each ten seconds")
+@written("@every(10.0) to run every ten seconds")
 def every(period_s: float, *, jitter: float = 0.0, immediately: bool = False) -> Callable[[Tick[A]], Tick[A]]:
     """Marks a method that runs periodically: ``async def name(self, ctx)``.
 
     Args:
-        period_s: the time from tick to tick. A tick that takes longer delays the next one; ticks never pile up.
-        jitter: the share of the period, 0 to 1, by which each tick is moved at random.
-        immediately: whether the first tick comes at the start, not a period later.
+        period_s: seconds between ticks. A slow tick delays the next one; ticks never pile up.
+        jitter: the fraction of the period, from 0 to 1, by which each tick is shifted at random.
+        immediately: whether the first tick runs at the start instead of one period later.
 
     Raises:
-        DefinitionError: an argument or the method can't work; the text says what to write.
+        DefinitionError: an argument or the method is invalid.
     """
 
     check_brackets(period_s, "every", "@every(10.0)")
@@ -317,17 +320,17 @@ def on_stop(function: Tick[A]) -> Tick[A]:
 
 @written("@lifespan without brackets")
 def lifespan(function: S) -> S:
-    """Marks a method that lives as long as the agent.
+    """Marks a method that lasts as long as the agent. It has two forms.
 
-    With one `yield`, ``async def name(self, ctx) -> AsyncIterator[None]``: what is before it runs before `@on_start`,
-    what is after it runs after `@on_stop`, all in one task. So a client can be closed where it was opened. Of several,
-    the last one ends first.
+    With one `yield`, ``async def name(self, ctx) -> AsyncIterator[None]``, it manages a resource. The code before the
+    `yield` runs before `@on_start`, and the code after it runs after `@on_stop`. Both run in the same task, so a client
+    is closed in the task that opened it. Several lifespans end in reverse order.
 
-    Without `yield`, ``async def name(self, ctx) -> None``: it runs beside the agent in a task of its own, the agent's
-    own loop or a web server, and is cancelled when the agent stops. If it returns, the node stops.
+    Without `yield`, ``async def name(self, ctx) -> None``, it is a background task, such as the agent's own loop or a
+    web server. It is cancelled when the agent stops. If it returns, the node stops.
 
     Raises:
-        DefinitionError: the method can't work; the text says what to write.
+        DefinitionError: the method is invalid.
     """
     where = check_method(function, "lifespan", 1, "async def name(self, ctx): open(); yield; close()")
     if hasattr(function, MARK):

@@ -1,5 +1,4 @@
-"""Jobs that go to the agent with the best bid: `delegate` returns the result, `negotiate` also the winners and the
-price."""
+"""`delegate` and `negotiate`, which put a job out to bid and award it to the best bidder."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ R = TypeVar("R", bound=Message)
 
 
 class DelegationMixin(Sender):
-    """Jobs that agents bid for."""
+    """The methods of `Context` and `Node` that put jobs out to bid."""
 
     __slots__ = ()
 
@@ -42,7 +41,9 @@ class DelegationMixin(Sender):
         patience_s: float | None = None,
         budget: str = "",
     ) -> R:
-        """Has a job done by the agent with the best bid, and returns its result. Takes the arguments of `negotiate`."""
+        """Awards a job to the agent with the best bid, and returns the result. The arguments are those of
+        `negotiate`.
+        """
         deal = await self.negotiate(
             job,
             result,
@@ -72,24 +73,24 @@ class DelegationMixin(Sender):
         """Offers a job, awards it to the best bid, and returns the `Deal`: the result, the winners and the price.
 
         Args:
-            job: what is to be done: a message of a type that agents have a policy for.
+            job: a message of a type for which agents have a bidding policy.
             result: the type of the result.
-            award: the rule that chooses the winner; `lowest_bid()` unless given.
+            award: the rule that chooses the winner. The default is `lowest_bid()`.
             value: the most that the job is worth to the buyer, in the unit of the bidders' costs.
             team: the name of the team that the job is for.
-            deadline_s: the longest time for all of it; 5 s unless given, and never more than what remains of the
-                caller's own deadline.
-            bid_window_s: the longest time for bids, half of the deadline at most. Bidding ends sooner when all known
+            deadline_s: the time limit for bidding and work together. The default is 5 s. It never exceeds the caller's
+                own deadline.
+            bid_window_s: the time limit for bidding, at most half of the deadline. Bidding ends earlier when all known
                 bidders have answered.
-            patience_s: how long a winner may be silent before the next best bidder gets the job as well; by default
-                half of the time left. Each message from the winner to the buyer starts it again. The first result
-                counts, and the other's work is cancelled.
+            patience_s: how long a winner may be silent before the next best bidder also gets the job. The default is
+                half of the remaining time, and each message from the winner to the buyer restarts it. The first result
+                counts, and the other agent's work is cancelled.
             budget: as for `publish`.
 
         Raises:
-            NoBids: no agent would do it; `refusals` has the reasons.
-            AllFailed: every winner failed; `failures` has the reasons.
-            DeadlineExceeded: no result in time; the work may have been done.
+            NoBids: no agent made a bid. `refusals` contains the reasons.
+            AllFailed: every winner failed. `failures` contains the reasons.
+            DeadlineExceeded: no result arrived in time. The work may have been done.
             ConfigurationError, NotConnected, PayloadTooLarge, HopLimitExceeded, SchemaMismatch, Closed: nothing was
                 offered.
         """
@@ -122,8 +123,9 @@ class DelegationMixin(Sender):
         budget: str = "",
         spoken: tuple[float, float] | None = None,
     ) -> Delegation[R]:
-        """A job to delegate: see `negotiate`. With `spoken`, its result comes in parts: the longest time without a
-        part, and for all."""
+        """Validates the arguments of `negotiate` and prepares the delegation. For a streamed result, `spoken` holds the
+        idle timeout and the total timeout.
+        """
         full_name(job)  # raises DefinitionError
         if not is_message_type(result):
             raise DefinitionError(f"delegate and negotiate take (message, ResultType), not {result!r} for the second")
@@ -133,7 +135,7 @@ class DelegationMixin(Sender):
             value = float(value)
         rule = rule_of(award)
         if spoken is not None and rule.winners != 1:
-            raise ConfigurationError(f"stream: award={rule!r} has {rule.winners} winners, and parts come from one")
+            raise ConfigurationError(f"stream: award={rule!r} has {rule.winners} winners, but a stream needs one.")
         check_team(team)
         for name, seconds in (("bid_window_s", bid_window_s), ("patience_s", patience_s)):
             if seconds is not None and not (is_number(seconds) and 0 < seconds < inf):

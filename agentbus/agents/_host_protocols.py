@@ -1,4 +1,4 @@
-"""How the parts of a node see it and its agents: one view of an agent, and one of the node that hosts it."""
+"""The interfaces through which contexts and workers use their agent (`AgentView`) and its node (`NodeView`)."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ Handled = tuple[Inbound, int]
 
 
 class AgentView(Protocol):
-    """An agent that runs on a node, for its contexts, workers, bidders and subscriptions.
-    `runtime._agent_runner` and its
-    `agent_host` implement it.
+    """A running agent, as its contexts, workers, bidders and subscriptions use it.
+
+    `runtime._agent_host` and `runtime._agent_runner` implement this protocol.
 
     Attributes:
-        name: the agent's.
-        port: sends its messages.
-        workers: one for each behavior, by the method's name.
+        name: the agent's name.
+        port: sends the agent's messages.
+        workers: the worker of each behavior, by method name.
     """
 
     name: str
@@ -56,12 +56,12 @@ class AgentView(Protocol):
 
     @property
     def epoch(self) -> int:
-        """When this life of the node began, milliseconds since 1970, and 20 bits of chance below them."""
+        """See `Context.epoch`."""
         ...
 
     @property
     def rng(self) -> random.Random:
-        """The agent's own source of chance."""
+        """The agent's random number generator."""
         ...
 
     @property
@@ -76,33 +76,33 @@ class AgentView(Protocol):
 
     @property
     def peers(self) -> PeerView:
-        """Who is alive."""
+        """The agents that are known to be alive."""
         ...
 
     @property
     def electorate(self) -> Electorate | None:
-        """Who has a vote."""
+        """The identities that may vote."""
         ...
 
     @property
     def approvals(self) -> ApprovalDesk | None:
-        """The agent that asks persons for approvals on this node."""
+        """The agent that asks people for approvals on this node."""
         ...
 
     @property
     def content(self) -> Content:
-        """Data of any size, in the agent's name."""
+        """The content store, used in the agent's name."""
         ...
 
     def node_statistics(self) -> NodeStatistics:
-        """The node's counts."""
+        """Returns the node's counters."""
         ...
 
     def node_activity(self) -> ActivityTracker:
-        """Which agents of the node do something, from now on."""
+        """Returns a new tracker of the node's active agents."""
         ...
 
-    # -- its state -------------------------------------------------------------------------------------------------
+    # -- state ---------------------------------------------------------------------------------------------------------
 
     @property
     def running(self) -> bool:
@@ -120,7 +120,7 @@ class AgentView(Protocol):
         ...
 
     def failed(self, behavior: str, error: Exception) -> None:
-        """Reports that a handler raised. Supervision decides, and `running` shows the decision."""
+        """Reports that a handler raised an exception. Afterwards, `running` reflects the decision of supervision."""
         ...
 
     @property
@@ -134,19 +134,22 @@ class AgentView(Protocol):
         deadline_s: float | None,
         owner: Handled | None = None,
     ) -> Any:
-        """Runs a function outside the event loop: see `Context.work`. `deadline_s`: how long it may wait for its
-        place; None for ever. `owner`: the message whose handler calls it."""
+        """Runs a function for `Context.work`.
+
+        `deadline_s` limits the wait for a free slot, unless it is None. `owner` is the message whose handler makes the
+        call.
+        """
         ...
 
     def dropped(self, behavior: str, count: int, why: str) -> None:
         """Reports that messages were dropped."""
         ...
 
-    # -- its behaviors ---------------------------------------------------------------------------------------------
+    # -- behaviors -----------------------------------------------------------------------------------------------------
 
     @property
     def behaviors(self) -> Behaviors:
-        """What the agent hears, answers and does on a schedule."""
+        """The behaviors of the agent's class."""
         ...
 
     def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:
@@ -163,7 +166,7 @@ class AgentView(Protocol):
 
 
 class NodeView(Protocol):
-    """A node, for the agents that it hosts. `runtime._node` implements it."""
+    """A node, as the agents that it hosts use it. `runtime._node` implements this protocol."""
 
     name: str
     epoch: int
@@ -186,25 +189,25 @@ class NodeView(Protocol):
     @property
     def approvals(self) -> ApprovalDesk | None: ...
     def statistics(self) -> NodeStatistics:
-        """The node's counts."""
+        """Returns the node's counters."""
         ...
 
     def activity(self) -> ActivityTracker:
-        """Which of its agents do something, from now on."""
+        """Returns a new tracker of the node's active agents."""
         ...
 
     def adopt(self, agent: Agent) -> None:
-        """Told of each instance before it starts."""
+        """Called with each agent instance before it starts."""
         ...
 
     def make_rng(self, name: str) -> random.Random:
-        """A source of chance for the agent of that name."""
+        """Creates the random number generator of the named agent."""
         ...
 
     def agent_changed(self, agent: str) -> None:
-        """The agent of that name has begun to run, or runs no more."""
+        """Called when the named agent starts or stops running."""
         ...
 
     def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
-        """Supervision gave the agent up."""
+        """Called when supervision has given up on the agent."""
         ...

@@ -1,8 +1,8 @@
-"""Middleware: a handler in, a handler out. It sees messages, never frames.
+"""Middleware, which wraps a handler in another handler. It works on messages, never on frames.
 
-A behavior compiles to one `Handler`; `stack` wraps it, the first middleware outermost. A middleware
-can raise an error, answer by itself, or call the next handler. The deadlines of requests and the hop limit need no
-middleware: the worker and the bus enforce them for every behavior.
+Each behavior compiles to one `Handler`, which `stack` wraps. A middleware can raise an error, reply by itself, or call
+the next handler. Request deadlines and the hop limit need no middleware, because the worker and the bus enforce them
+for every behavior.
 """
 
 from __future__ import annotations
@@ -21,19 +21,21 @@ from ..messaging._serialization import full_name
 from ._context import Context
 
 Handler = Callable[[Any, Context], Awaitable[Message | None]]
-"""The type of every handler: takes a message and its context, returns a reply or None."""
+"""The type of every handler. It takes a message and its context, and returns a reply or None."""
 Middleware = Callable[[Handler], Handler]
 
 
 def stack(handler: Handler, middleware: Sequence[Middleware]) -> Handler:
-    """The handler inside its middleware, the first outermost."""
+    """Wraps a handler in middleware. The first middleware is the outermost."""
     for wrap in reversed(middleware):
         handler = wrap(handler)
     return handler
 
 
 def deadline(seconds: float) -> Middleware:
-    """Ends a handler that takes longer than `seconds` with `DeadlineExceeded`, whatever the requester's deadline."""
+    """Fails a handler with `DeadlineExceeded` if it runs longer than `seconds`, regardless of the requester's
+    deadline.
+    """
     _positive("deadline", seconds)
     check_duration("deadline: seconds", seconds)
 
@@ -54,15 +56,16 @@ def deadline(seconds: float) -> Middleware:
 
 
 BEGUN = "answer_has_begun"
-"""The attribute of an error after the first part of an answer: its handler can't begin again."""
+"""The attribute that marks an error raised after the first chunk of a reply. Such a handler cannot be retried."""
 
 
 def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_s: float = 5.0) -> Middleware:
-    """Calls the handler again after an error that says a retry can help, with full jitter between the attempts.
+    """Calls the handler again after a retryable error, using exponential backoff with full jitter.
 
     Args:
-        attempts: calls in all, at least 1.
-        first_s: the longest first pause, seconds; each further one `factor` times as long, at most `max_s`.
+        attempts: the total number of calls, at least 1.
+        first_s: the upper limit of the first delay in seconds. The limit grows by `factor` with each attempt, up to
+            `max_s`.
     """
     if attempts < 1:
         raise ConfigurationError(f"retry: attempts={attempts}: use at least 1")
@@ -87,7 +90,9 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
 
 
 def limit(rate: float, *, burst: int = 1) -> Middleware:
-    """A token bucket: more than `rate` messages a second, beyond a `burst`, are refused with `Busy`."""
+    """Limits a behavior to `rate` messages per second with a token bucket of size `burst`. Other messages fail with
+    `Busy`.
+    """
     _positive("limit", rate)
     if burst < 1:
         raise ConfigurationError(f"limit: burst={burst}: use at least 1")
@@ -112,9 +117,11 @@ def limit(rate: float, *, burst: int = 1) -> Middleware:
 
 
 def dedupe(remember: int = 4096) -> Middleware:
-    """Handles a message once, by its id, among the last `remember`; a duplicate of an event is dropped, one of a
-    request gets the first's reply. A message whose handler failed may come again. Live messages of foreign clients
-    have no id and pass."""
+    """Handles each message only once, by remembering the last `remember` message ids.
+
+    A duplicate event is dropped, and a duplicate request gets the first reply. A message whose handler failed can be
+    handled again. Live messages from plain NATS clients have no id and are always handled.
+    """
     if remember < 1:
         raise ConfigurationError(f"dedupe: remember={remember}: use at least 1")
 
@@ -122,7 +129,7 @@ def dedupe(remember: int = 4096) -> Middleware:
         seen: OrderedDict[tuple[str, str], asyncio.Future[Message | None]] = OrderedDict()
 
         async def once(message: Message, ctx: Context) -> Message | None:
-            identity = ctx.sender, ctx.message_id  # foreign clients choose their ids, and could choose an agent's
+            identity = ctx.sender, ctx.message_id  # a plain client could copy an agent's id
             if not ctx.message_id:
                 return await handler(message, ctx)
             first = seen.get(identity)

@@ -1,6 +1,7 @@
-"""Events: `publish` tells all that listen, `send` one agent.
+"""`publish`, which sends an event to all subscribers, and `send`, which sends an event to one agent.
 
-Nobody has to wait for most events. `publish` makes no coroutine for these: that would take a fifth of their time.
+Most events can be sent without waiting. `publish` creates no coroutine for them, because that would add a fifth to
+their cost.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ _DURABLE = {"durable": True}
 
 
 class _Published(Coroutine[Any, Any, None]):
-    """A coroutine that has ended. Each call returns another one, because `asyncio` takes equal ones for one."""
+    """A coroutine that has already finished. Each call returns a new one, because `asyncio.gather` merges equal
+    ones.
+    """
 
     __slots__ = ()
     __await__ = staticmethod(().__iter__)  # pyright: ignore # runs no Python code
@@ -43,12 +46,15 @@ class _Published(Coroutine[Any, Any, None]):
         raise kind
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Does nothing."""
 
 
 def at_once(publish: P) -> P:
-    """Makes `publish` send an event when it is called, if it has no options but a topic. What it returns has to
-    be awaited only if the connection is congested, or if the event could not be sent: then `publish` says why."""
+    """Makes `publish` send an event as soon as it is called, if the only option is a topic.
+
+    The result needs to be awaited only if the connection is congested or the event could not be sent. In the second
+    case, awaiting it raises the error.
+    """
 
     @wraps(publish)
     def publish_at_once(self: Sender, message: Message, *, topic: str = "", **options: Any) -> Any:
@@ -57,8 +63,8 @@ def at_once(publish: P) -> P:
                 return _store(publish, self, self._writers, message, topic)  # pyright: ignore[reportPrivateUsage]
             return publish(self, message, topic=topic, **options)
         try:
-            # Most events of a burst end here. It is what `Port.post` does, without further calls: each would take a
-            # tenth of an event's time.
+            # Most events of a burst take this path. It inlines `Port.post`, because each function call would add a
+            # tenth to the cost of an event.
             lane = self._lanes.get((type(message), topic) if topic else type(message))  # pyright: ignore
             if lane is not None and lane.thread == get_ident():
                 encode = lane.encode
@@ -86,7 +92,7 @@ async def _store(
     message: Message,
     topic: str,
 ) -> Stored:
-    """Publishes a durable event: together with others if several are published at once."""
+    """Publishes a durable event. Events that are published concurrently are stored as one batch."""
     port = sender._port()  # pyright: ignore[reportPrivateUsage] # it may be gone when the event is stored
     writer = place = None
     try:
@@ -107,12 +113,12 @@ async def _store(
 
 
 def _as_async(function: Any) -> Any:
-    """Marks a function that returns coroutines as a coroutine function for those who ask, such as mocks and
-    decorators."""
+    """Marks a function that returns coroutines as a coroutine function, so that mocks and decorators recognize it."""
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
     if sys.implementation.name == "cpython":
-        # `inspect` asks for this flag. CPython 3.11 does not: a coroutine is made by an instruction in the code.
+        # `inspect` checks this flag. The CPython 3.11 interpreter ignores it, because a bytecode instruction creates
+        # coroutines.
         function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
     else:
         function._is_coroutine = asyncio.coroutines._is_coroutine  # pyright: ignore
@@ -120,7 +126,7 @@ def _as_async(function: Any) -> Any:
 
 
 class PublishMixin(Sender):
-    """Events: to all that listen, or to one agent."""
+    """The methods of `Context` and `Node` that send events."""
 
     __slots__ = ()
 
@@ -141,27 +147,28 @@ class PublishMixin(Sender):
 
         Args:
             message: any protobuf message.
-            topic: tokens joined by dots; listeners choose topics by pattern.
-            durable: store the event in the realm's stream. The call returns its place there as soon as it is stored.
-            spread: send the event alone, so that the members of a queue group share a burst.
-            plain: send plain protobuf, for clients that know no frames; with `subject`.
-            subject: any NATS subject; only with `plain`.
-            timeout_s: the longest wait for the stream, or for a full connection; 5 s unless given.
-            budget: the name of the budget that pays for what the event causes; by default that of the message that is
-                being handled.
+            topic: tokens joined by dots. Subscribers select topics by pattern.
+            durable: store the event in the realm's stream. The call returns the event's position as soon as it is
+                stored.
+            spread: send the event in its own frame, so that the members of a queue group share a burst.
+            plain: send plain protobuf, for clients that do not use agentbus. Requires `subject`.
+            subject: any NATS subject. Requires `plain`.
+            timeout_s: the longest wait for the stream or for a congested connection. The default is 5 s.
+            budget: the name of the budget that pays for the work that the event causes. The default is the budget of
+                the message being handled.
 
         Raises:
-            NotConnected: there is no link now; nothing was buffered.
+            NotConnected: the node is not connected. Nothing was buffered.
             StorageFailed: the stream did not acknowledge in time (durable only).
-            StorageFull: there is no room for the content of a durable event that is larger than the broker takes.
+            StorageFull: there is no room for the content of a durable event that exceeds the broker's size limit.
             PayloadTooLarge: the message has more than 64 MiB.
-            ContentFailed: a message that the broker does not take whole can't be kept for its receivers.
+            ContentFailed: a message that exceeds the broker's size limit could not be stored for its receivers.
             HopLimitExceeded: the chain of messages that led here is too long.
-            SubjectError, SchemaMismatch: the topic, or the message, is wrong.
+            SubjectError, SchemaMismatch: the topic or the message is invalid.
         """
         port = self._port()
         bus = port.bus
-        if get_ident() != bus.thread or not bus.loop.is_running():  # as `is_elsewhere`, without a call for each message
+        if get_ident() != bus.thread or not bus.loop.is_running():  # inlines `is_elsewhere` for speed
             words: dict[str, Any] = {
                 "topic": topic,
                 "durable": durable,
@@ -207,8 +214,10 @@ class PublishMixin(Sender):
         return None
 
     async def send(self, message: Message, *, to: str, budget: str = "") -> None:
-        """Sends an event to one agent by name. Its `@on` for the type hears it, whatever its topic. At most once,
-        without an answer. Waits while the receiver has much unread.
+        """Sends an event to one agent by name, at most once and without a reply.
+
+        The agent's `@on` behavior for the type receives the event, regardless of its topic pattern. The call waits
+        while the receiver has a large backlog.
 
         Args:
             message: any protobuf message.
@@ -216,7 +225,7 @@ class PublishMixin(Sender):
             budget: as for `publish`.
 
         Raises:
-            NotConnected: there is no link now; nothing was buffered.
+            NotConnected: the node is not connected. Nothing was buffered.
             PayloadTooLarge, HopLimitExceeded, SubjectError: the message can't be sent.
         """
         port = self._port()

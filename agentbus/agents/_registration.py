@@ -1,7 +1,6 @@
-"""What decorators leave on the methods of an agent, and the behaviors that a class has by them. Pure.
+"""Collects the behaviors of an agent class from the marks that decorators leave on its methods. No I/O.
 
-`specs_of` collects the behaviors of a class, inherited ones included. A method that is overridden without a decorator
-is no longer a behavior.
+`specs_of` includes inherited behaviors. A method that is overridden without a decorator stops being a behavior.
 """
 
 from __future__ import annotations
@@ -36,16 +35,17 @@ R = TypeVar("R", bound=Message)
 Answer = Callable[[A, Q, "late.Context"], Coroutine[Any, Any, R] | AsyncIterator[R]]
 
 MARK = "__agentbus__"
-"""The attribute of a method that has its specs."""
+"""The method attribute that holds the method's specs."""
 BRINGS = "__agentbus_brings__"
-"""The attribute by which a decorator of another package brings behaviors: a mapping from name to `Rpc`. A class gets
-them with the method, once for each name."""
+"""The attribute through which a decorator from another package adds behaviors, as a mapping from name to `Rpc`. A class
+that has the method gets each of these behaviors once.
+"""
 NEEDS = "__agentbus_needs__"
-"""The attribute by which a decorator of another package names the approval without which a method does nothing."""
+"""The attribute through which a decorator from another package names the approval that a method requires."""
 
 
 class Rpc(Generic[Q, R]):
-    """The descriptor that `@rpc` leaves in the class: `Endpoint` on the class, the bound method on an instance."""
+    """The descriptor that `@rpc` creates. It is an `Endpoint` on the class and a bound method on an instance."""
 
     def __init__(self, function: Answer[Any, Q, R], spec: RpcSpec, request: type[Q], reply: type[R]) -> None:
         self.spec = spec
@@ -64,23 +64,23 @@ class Rpc(Generic[Q, R]):
         return self._function.__get__(obj, owner)
 
     def __call__(self, *arguments: Any, **named: Any) -> Coroutine[Any, Any, R] | AsyncIterator[R]:
-        """Calls the method, as a decorator above this one does."""
+        """Calls the method. Decorators that are applied on top of `@rpc` need this."""
         return self._function(*arguments, **named)
 
     def around(self, function: Answer[Any, Q, R]) -> Rpc[Q, R]:
-        """The same endpoint, answered by `function`, into which a decorator has wrapped it."""
+        """Returns a copy of this descriptor that calls `function`, a decorator's wrapper around the method."""
         wrapped = copy(self)
         wrapped._function = function
         return wrapped
 
 
 def add(function: Any, spec: AnySpec) -> None:
-    """Marks a method as one more behavior."""
+    """Adds a behavior spec to a method."""
     setattr(function, MARK, (*getattr(function, MARK, ()), spec))
 
 
 def unwrap(cls: type) -> None:
-    """Finds each `@rpc` that other decorators have wrapped, and makes an `@rpc` of it again that calls them.
+    """Turns each `@rpc` that other decorators have wrapped back into an `Rpc`, which calls those decorators.
 
     Raises:
         DefinitionError: a decorator without `functools.wraps` hides a behavior, which would never be called.
@@ -96,15 +96,15 @@ def unwrap(cls: type) -> None:
             setattr(cls, name, cast("Rpc[Any, Any]", inner).around(cast("Answer[Any, Any, Any]", member)))
         elif not (hasattr(member, MARK) or hasattr(member, BRINGS)) and any(map(_is_behavior, _enclosed(member))):
             raise DefinitionError(
-                f"{cls.__qualname__}.{name}: a decorator hides the behavior, and nothing would reach it: use "
-                "functools.wraps in that decorator, or write it below agentbus's own"
+                f"{cls.__qualname__}.{name}: a decorator hides the behavior, so it would never be called. Use "
+                "functools.wraps in that decorator, or put it below the agentbus decorator."
             )
 
 
 def _enclosed(function: object) -> Iterator[object]:
     """The values in a function's closure."""
     for cell in getattr(function, "__closure__", None) or ():
-        with suppress(ValueError):  # it is still empty
+        with suppress(ValueError):  # the cell is still empty
             yield cell.cell_contents
 
 
@@ -115,11 +115,10 @@ def _is_behavior(member: object) -> bool:
 
 
 def bring(cls: type, root: type) -> None:
-    """Gives a class the behaviors that decorators of its methods bring, see `BRINGS`. Those of its bases under `root`
-    have theirs already.
+    """Adds the behaviors from `BRINGS` attributes to a class. Base classes derived from `root` already have theirs.
 
     Raises:
-        DefinitionError: the class has something else of that name.
+        DefinitionError: the class already has another attribute with that name.
     """
     for base in cls.__mro__:
         if base is not cls and issubclass(base, root):
@@ -132,12 +131,14 @@ def bring(cls: type, root: type) -> None:
                 raise DefinitionError(text)
             for name, behavior in brought.items():
                 if inspect.getattr_static(cls, name, behavior) is not behavior:
-                    raise DefinitionError(f"{cls.__qualname__}.{name}: agentbus needs this name: take another")
+                    raise DefinitionError(f"{cls.__qualname__}.{name}: agentbus needs this name. Rename it.")
                 setattr(cls, name, behavior)
 
 
 def specs_of(cls: type) -> Behaviors:
-    """The behaviors of a class, base classes' first. Raises `DefinitionError` for two `@rpc` of one request type."""
+    """Collects the behaviors of a class, starting with its base classes. Raises `DefinitionError` if two `@rpc` methods
+    take the same request type.
+    """
     found: list[AnySpec] = []
     members = [inspect.getattr_static(cls, name) for name in _names(cls)]
     for member in members:
@@ -157,12 +158,12 @@ def specs_of(cls: type) -> Behaviors:
 
 
 def _needs_in(members: list[Any]) -> set[str]:
-    """The approvals that decorators of other packages have named: see `NEEDS`."""
+    """Returns the approvals that are named in `NEEDS` attributes."""
     return {getattr(member, NEEDS) for member in members if inspect.isfunction(member) and hasattr(member, NEEDS)}
 
 
 def _names(cls: type) -> dict[str, None]:
-    """The names of the class's attributes, base classes' first."""
+    """Returns the names of the class's attributes, starting with its base classes."""
     names: dict[str, None] = {}
     for base in reversed(cls.__mro__):
         names.update(dict.fromkeys(vars(base)))
@@ -199,5 +200,5 @@ def _check_one_answer(cls: type, rpcs: tuple[RpcSpec, ...]) -> None:
         if other != spec.name:
             raise DefinitionError(
                 f"{cls.__qualname__}: both {other!r} and {spec.name!r} are @rpc for {full_name(spec.type)}: "
-                "an agent answers a type once; give one of them a type of its own"
+                "an agent can have only one @rpc for each type. Give one of them its own type."
             )

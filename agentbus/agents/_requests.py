@@ -1,7 +1,6 @@
-"""Publish, send, request, gather: the methods that a context and a node share.
+"""`request` and `gather`, and `Speaker`, which combines all the sending methods of `Context` and `Node`.
 
-`Speaker` has them all. Those that ask for one message are here. The others are in `publishing`, `streaming` and `jobs`,
-and what all of them need in `sender`.
+The other methods are in `_publishing`, `_streaming_requests` and `_delegation`. Their common base is in `_sender_base`.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ R = TypeVar("R", bound=Message)
 
 
 class RequestMixin(Sender):
-    """Requests that one message answers."""
+    """The methods of `Context` and `Node` that send requests whose reply is a single message."""
 
     __slots__ = ()
 
@@ -67,23 +66,25 @@ class RequestMixin(Sender):
         subject: str = "",
         budget: str = "",
     ) -> Coroutine[Any, Any, Any]:
-        """Asks one agent and returns its answer: ``request(message, ReplyType)`` or ``request(Agent.method,
-        message)``. If the caller is cancelled, the agent's handler is, too.
+        """Sends a request to one agent and returns its reply.
+
+        Call it as ``request(message, ReplyType)`` or ``request(Agent.method, message)``. If the caller is cancelled,
+        the agent's handler is cancelled too.
 
         Args:
             what: the request, or the `@rpc` method of the agent's class.
-            reply: the type of the answer; or the request, where `what` is a method.
-            to: the agent's name; None for any agent that answers the type.
-            timeout_s: the longest wait. Unless given, it is 5 s from the begin of the handler, and up to 5 minutes in
-                the agent's queue. Never more than what remains of the caller's own deadline.
-            plain: send plain protobuf, for agents and services that do not use agentbus; with `to` or `subject`.
-            subject: any NATS subject; only with `plain`.
+            reply: the type of the reply, or the request if `what` is a method.
+            to: the agent's name, or None for any agent that answers the type.
+            timeout_s: the longest wait. By default, a request may wait in the agent's queue for 5 minutes, and the
+                handler then has 5 s. The wait never exceeds the caller's own deadline.
+            plain: send plain protobuf, for services that do not use agentbus. Requires `to` or `subject`.
+            subject: any NATS subject. Requires `plain`.
             budget: as for `publish`.
 
         Raises:
-            NoResponders: no agent of that name, or none that answers the type.
-            DeadlineExceeded: no answer in time; the work may have been done.
-            Busy, Refused, HandlerFailed, SchemaMismatch: the agent's answer is this error.
+            NoResponders: no agent has that name, or no agent answers the type.
+            DeadlineExceeded: no reply arrived in time. The work may have been done.
+            Busy, Refused, HandlerFailed, SchemaMismatch: the agent replied with this error.
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
         """
         port = self._port()
@@ -100,7 +101,7 @@ class RequestMixin(Sender):
             ask = partial(port.request_plain, where, message, kind, self._timeout_s(timeout_s))
             return self._in_own_time(full_name(message), ask)
         remaining_s = self._remaining_s()
-        if timeout_s is None and remaining_s is None:  # as `_patience`, which most requests need not ask
+        if timeout_s is None and remaining_s is None:  # inlines the common case of `_patience`
             timeout, queue_s, asking = TIMEOUT_S, QUEUE_S, PATIENT
         else:
             timeout, queue_s = self._patience(timeout_s)
@@ -149,19 +150,19 @@ class RequestMixin(Sender):
         at_most: int | None = None,
         budget: str = "",
     ) -> Replies[Any]:
-        """Asks several agents: every one that answers the type, or those that are named.
+        """Sends a request to the named agents, or to all agents that answer its type, and collects the replies.
 
-        It ends when `at_most` agents have answered, half a second after answers and errors together are so many, when
-        each named agent has answered or failed, or after `timeout_s`. If the caller is cancelled, the agents' handlers
-        are, too.
+        The call ends when `at_most` agents have replied, or half a second after replies and errors together reach that
+        number. It also ends when every named agent has replied or failed, and after `timeout_s`. If the caller is
+        cancelled, the agents' handlers are cancelled too.
 
         Args:
             what: as for `request`.
             reply: as for `request`.
-            to: the names of the agents; None for all that answer the type.
-            timeout_s: how long answers are collected. Unless given, it is 5 s, and 5 s more for agents that have begun
-                by then.
-            at_least: fewer answers are an error.
+            to: the names of the agents, or None for all agents that answer the type.
+            timeout_s: how long replies are collected. The default is 5 s, plus another 5 s for agents whose handler has
+                started by then.
+            at_least: the smallest number of replies that is not an error.
             at_most: the number of answers after which the call returns. Other agents finish their work.
             budget: as for `publish`.
 
@@ -169,8 +170,8 @@ class RequestMixin(Sender):
             The answers in the order of their arrival. Agents that answered with an error are in ``.failures``.
 
         Raises:
-            TooFewReplies: fewer than `at_least`; the answers that came are in the error.
-            SchemaMismatch: all agents answer in parts, which only `stream_all` can read.
+            TooFewReplies: fewer than `at_least` agents replied. The error contains the replies that arrived.
+            SchemaMismatch: all agents stream their replies. Use `stream_all`.
             DeadlineExceeded: the caller's own deadline has passed.
             NotConnected, PayloadTooLarge, HopLimitExceeded, Closed: nothing was sent.
         """
@@ -201,6 +202,8 @@ class RequestMixin(Sender):
 
 
 class Speaker(PublishMixin, RequestMixin, StreamMixin):
-    """The methods of a context and of a node that send messages. Other threads and event loops may call them, too."""
+    """The sending methods that `Context` and `Node` share. They may also be called from other threads and event
+    loops.
+    """
 
     __slots__ = ()

@@ -1,4 +1,8 @@
-"""What each method needs that sends messages: the port, the cause of the message, and the time that it may take."""
+"""The base class of the sending methods, which supplies the port, the cause and the time limit of a message.
+
+The deadline of the request that is being handled limits every call that its handler makes. When that deadline ends a
+call, the error message says so.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +26,9 @@ from ..peers import PeerView
 from ._call_validation import USUAL_S, check_timeout
 
 OVER_S = 0.01
-"""Seconds: with no more than that left, the time of a request is over."""
+"""A request with at most this many seconds left counts as expired."""
 _PASSED = (
-    "the caller's own deadline has passed (ctx.deadline_s): work after the answer needs the node, or the ctx of an "
+    "the caller's own deadline has passed (ctx.deadline_s). For work after the reply, use the node, or the ctx of an "
     "@every or @lifespan method"
 )
 
@@ -36,11 +40,11 @@ def check_time_left(what: str, remaining_s: float | None, error: type[AgentBusEr
 
 
 def explain_deadline(error: BaseException, remaining_s: float | None) -> None:
-    """Says in the text of a call's error that the time of the caller's own request has ended it, if it has.
+    """Extends the message of a `DeadlineExceeded` if the deadline of the caller's own request caused it.
 
     Args:
-        error: what the call has ended with.
-        remaining_s: seconds that the caller's own request has left now; None if it handles none.
+        error: the error that ended the call.
+        remaining_s: the seconds left for the caller's own request, or None if the caller is not handling one.
     """
     if isinstance(error, DeadlineExceeded) and remaining_s is not None and remaining_s <= OVER_S:
         text = str(error)
@@ -51,37 +55,37 @@ def explain_deadline(error: BaseException, remaining_s: float | None) -> None:
 T = TypeVar("T")
 
 TIMEOUT_S = 5.0
-"""How long a request waits unless it says otherwise, seconds."""
+"""The default timeout of a request, in seconds."""
 
 
 class Sender(ABC):
-    """Sends through a port. It knows what has caused its messages."""
+    """Sends messages through a port, with the cause and deadline of the message that is being handled."""
 
     __slots__ = ()
 
     _lanes: Mapping[LaneKey, MessageBatch] = {}
-    """The lanes of its events that no message causes."""
+    """The open batches for events that have no cause."""
     _writers: Mapping[tuple[type[Message], str], Any] | None = None
-    """Each `EventWriter` for its durable events; None where messages cause them."""
+    """The `EventWriter` for each type and topic of durable event. It is None if the events have a cause."""
 
     @abstractmethod
     def _port(self) -> Port:
-        """Through which it speaks."""
+        """The port that sends the messages."""
 
     @abstractmethod
     def _peers(self) -> PeerView:
-        """Who is alive."""
+        """The agents that are known to be alive."""
 
     @abstractmethod
     def _logger(self) -> late.FilteringBoundLogger:
-        """Where its decisions are told."""
+        """The logger for bidding decisions."""
 
     def _cause(self) -> tuple[int, Cause | str]:
-        """What has led to the messages that it sends: the length of the chain, and the last message; empty for none."""
+        """Returns the hop count and the cause of outgoing messages. The cause is an empty string if there is none."""
         return 0, ""
 
     def _paid(self, budget: str) -> tuple[int, Cause | str]:
-        """The same, for messages for which another budget pays."""
+        """Like `_cause`, but charges the messages to `budget` if it is given."""
         hops, cause = self._cause()
         if not budget:
             return hops, cause
@@ -107,8 +111,9 @@ class Sender(ABC):
         return min(TIMEOUT_S if asked is None else asked, remaining)
 
     def _patience(self, asked: float | None) -> tuple[float, float]:
-        """The timeout of a request, and the longest time in a queue that does not count: 0 if the caller has named the
-        timeout."""
+        """Returns the timeout of a request and the additional time that it may wait in a queue. The queue time is 0 if
+        the caller gave a timeout.
+        """
         timeout_s = self._timeout_s(asked)
         if asked is not None:
             return timeout_s, 0.0
@@ -116,7 +121,7 @@ class Sender(ABC):
         return timeout_s, QUEUE_S if remaining is None else max(0.0, min(QUEUE_S, remaining - timeout_s))
 
     def _least(self, asked: float | None, what: str) -> float:
-        """The longest time for an answer in parts, or infinity. Raises `DeadlineExceeded` if none is left."""
+        """Returns the time limit of a streaming reply, or infinity. Raises `DeadlineExceeded` if no time is left."""
         remaining = self._remaining_s()
         check_time_left(what, remaining)
         return min((limit for limit in (asked, remaining) if limit is not None), default=inf)
@@ -126,7 +131,7 @@ class Sender(ABC):
         await self._port().bus.transport.writable(timeout_s=self._timeout_s(None))
 
     async def _in_own_time(self, what: str, ask: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Makes a call that the time of the caller's own request may end. Its error says so then."""
+        """Makes a call within the deadline of the caller's own request, and names that deadline in a timeout error."""
         check_time_left(what, self._remaining_s())
         try:
             return await ask()

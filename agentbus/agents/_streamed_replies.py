@@ -1,4 +1,4 @@
-"""Answers in parts, for those that read them: `Answer` of one agent, `Answers` of several."""
+"""The caller's side of streaming replies: `Answer` reads one agent's reply, and `Answers` reads several."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ Delegate = Callable[[], Awaitable[tuple[StreamingCall, Deal[Any]]]]
 
 
 class _LargeChunk(NamedTuple):
-    """A part that is larger than the broker takes: what has come in its place."""
+    """A reference to a chunk that exceeds the broker's size limit."""
 
     flow: ResponderStream
     reference: bytes
 
 
 class _ReplyStream(Generic[R]):
-    """What both have in common."""
+    """The common base of `Answer` and `Answers`. It sends the request, reads chunks, and grants credit to the
+    writer.
+    """
 
     _written = "async with node.stream(...) as answer:"
 
@@ -50,7 +52,7 @@ class _ReplyStream(Generic[R]):
     ) -> None:
         self._port = port
         self._kind = kind
-        self._left_s = left_s  # of the caller's own request
+        self._left_s = left_s  # the time left for the caller's own request
         self._name = full_name(kind)
         self._ask = ask
         self._delegated = delegated
@@ -64,7 +66,7 @@ class _ReplyStream(Generic[R]):
         if is_elsewhere(self._port):
             return await in_loop(self._port, self.__aenter__)
         if self._reading is not None:
-            raise Closed("this answer was read before: ask again")
+            raise Closed("this reply was already read. Send a new request.")
         self._reading = ChunkQueue(self._port.bus.loop)
         if self._delegated is not None:
             call, self._deal = await self._delegated()
@@ -94,14 +96,14 @@ class _ReplyStream(Generic[R]):
     def __aiter__(self) -> Self:
         return self
 
-    if not TYPE_CHECKING:  # a checker says already that it can't be awaited
+    if not TYPE_CHECKING:  # type checkers already report such an `await`
 
         def __await__(self) -> NoReturn:
-            raise DefinitionError(f"an answer in parts is not awaited: write `{self._written}`, and read it there")
+            raise DefinitionError(f"a streaming reply cannot be awaited. Read it inside `{self._written}`")
 
     @property
     def id(self) -> str:
-        """The request's id, for ``agentbus why``; empty before it was sent."""
+        """The request's id, for ``agentbus why``. It is empty until the request has been sent."""
         if not self._calls:
             return ""
         if self._calls[0].sequence < 0:
@@ -109,7 +111,7 @@ class _ReplyStream(Generic[R]):
         return str(MessageId(self._port.source, self._port.bus.epoch, self._calls[0].sequence))
 
     async def _more(self) -> bool:
-        """Waits until something has come. Returns False if nothing will."""
+        """Waits until an item has arrived. Returns False if no more will arrive."""
         reading = self._reading
         if reading is None:
             raise self._outside()
@@ -122,16 +124,16 @@ class _ReplyStream(Generic[R]):
         return True
 
     def _outside(self) -> Closed:
-        return Closed(f"an answer in parts is read within its block: write `{self._written}`")
+        return Closed(f"a streaming reply can be read only within its block: write `{self._written}`")
 
     def _take(self) -> tuple[ResponderStream | None, R | AgentBusError | _LargeChunk | None]:
-        """The next part that has come, and its flow; or the end of a flow, with its error."""
+        """Takes the next chunk that has arrived, or the end of a stream with its error. Also returns the stream."""
         assert self._reading is not None
         flow, kind, payload = self._reading.items.popleft()
         if flow is None or kind is None:
             return flow, cast("AgentBusError | None", payload)
         assert isinstance(payload, bytes)
-        flow.taken = taken = flow.taken + 1 + (len(payload) >> 12)  # `cost`, without a call for each part
+        flow.taken = taken = flow.taken + 1 + (len(payload) >> 12)  # inlines `cost` for speed
         if taken >= flow.next:
             self._call_of(flow).took(flow)
         try:
@@ -146,7 +148,7 @@ class _ReplyStream(Generic[R]):
         return flow, part
 
     async def _taken(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:
-        """The same, as soon as something has come, and whole."""
+        """Like `_take`, but waits for an item and fetches large chunks."""
         while await self._more():
             flow, part = self._take()
             if not isinstance(part, _LargeChunk):
@@ -156,14 +158,17 @@ class _ReplyStream(Generic[R]):
         return None, None
 
     async def _whole(self, part: _LargeChunk) -> R | None:
-        """A part that is larger than the broker takes. None if it can't be had: the end of its answer follows, with the
-        error. If this call is cancelled, the next one gets the same part."""
+        """Fetches a chunk that exceeds the broker's size limit.
+
+        Returns None if the fetch fails; the stream then ends with the error. If this call is cancelled, the next call
+        gets the same chunk.
+        """
         reading, (flow, reference) = self._reading, part
         arrivals, call = self._port.bus.arrivals, self._call_of(flow)
         assert reading is not None
         try:
             if arrivals is None:
-                raise SchemaMismatch("a part that is larger than the broker takes, and this node has no content store")
+                raise SchemaMismatch("a chunk exceeds the broker's size limit, and this node has no content store")
             told = read_large(reference)
             payload = await arrivals.fetch(told)
         except asyncio.CancelledError:
@@ -178,10 +183,10 @@ class _ReplyStream(Generic[R]):
         return parse_reply(self._kind, self._name, told.type, payload)
 
     async def _next(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:
-        """The same, as soon as something has come. Without a flow and an error: nothing will."""
+        """Like `_taken`, but from any thread. Returns ``(None, None)`` if no more items will arrive."""
         if get_ident() == self._port.bus.thread or not is_elsewhere(self._port):
             return await self._taken()
-        # From another event loop. What was taken there stays in `_handed` if this call is cancelled meanwhile.
+        # The caller is in another event loop. If it is cancelled, the item stays in `_handed` for the next call.
         if not self._handed:
             await in_loop(self._port, self._hand)
         found = self._handed.popleft()
@@ -206,7 +211,7 @@ class _ReplyStream(Generic[R]):
 
 
 class Answer(_ReplyStream[R]):
-    """One agent's answer in parts: ``async for part in answer``. Made by `stream`.
+    """The streaming reply of one agent, returned by `stream`. Read it with ``async for part in answer``.
 
     Attributes:
         id: the request's id, for ``agentbus why``.
@@ -214,7 +219,9 @@ class Answer(_ReplyStream[R]):
 
     @property
     def deal(self) -> Deal[R] | None:
-        """With ``award=``, who won the job, and the price; its `result` is the first part. Else None."""
+        """The winner and price of a job that was sent with ``award=``, or else None. Its `result` is the first
+        chunk.
+        """
         return self._deal
 
     async def __anext__(self) -> R:
@@ -238,7 +245,8 @@ class Answer(_ReplyStream[R]):
 
 
 class Answers(_ReplyStream[R]):
-    """Several agents' answers in parts: ``async for sender, part in answers``. Made by `stream_all`.
+    """The streaming replies of several agents, returned by `stream_all`. Read them with ``async for sender, part in
+    answers``.
 
     Attributes:
         id: the request's id, for ``agentbus why``.
@@ -252,7 +260,7 @@ class Answers(_ReplyStream[R]):
 
     @property
     def failures(self) -> Mapping[str, AgentBusError]:
-        """The agents whose answer has ended with an error: name to error."""
+        """The errors that ended replies, by agent name."""
         return self._failures
 
     async def __anext__(self) -> tuple[str, R]:

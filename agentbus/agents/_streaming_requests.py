@@ -1,4 +1,4 @@
-"""Requests that are answered in parts: `stream` asks one agent, `stream_all` several."""
+"""`stream` and `stream_all`, which request a streaming reply from one agent or from several."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ R = TypeVar("R", bound=Message)
 
 
 class StreamMixin(DelegationMixin):
-    """Requests that are answered in parts, those to the winner of a job among them."""
+    """The methods of `Context` and `Node` that request streaming replies."""
 
     __slots__ = ()
 
@@ -65,26 +65,26 @@ class StreamMixin(DelegationMixin):
         budget: str = "",
         **terms: Any,
     ) -> Answer[Any]:
-        """Asks one agent for an answer in parts: ``async with node.stream(...) as answer: async for part in answer:
-        ...``. Leaving the block ends the agent's work.
+        """Requests a streaming reply from one agent.
 
-        An agent that answers with one message gives one part. The answer ends with an error if its agent has given no
-        sign of life for three seconds.
+        Use it as ``async with node.stream(...) as answer: async for part in answer: ...``. Leaving the block cancels
+        the agent's work. A reply that is not streamed arrives as one chunk. The reply fails if the agent sends no
+        heartbeat for three seconds.
 
         Args:
             what: as for `request`.
-            reply: as for `request`; the type of the parts.
+            reply: as for `request`. It is the type of the chunks.
             to: as for `request`.
-            idle_s: the longest time without a part; no limit unless given.
-            timeout_s: the longest time for the whole answer, the time in the agent's queue included; no limit unless
-                given.
-            award: delegates a job by this rule, and reads the parts of the winner's result.
+            idle_s: the longest wait for the next chunk. By default there is no limit.
+            timeout_s: the time limit for the whole reply, including the time in the agent's queue. By default there is
+                no limit.
+            award: puts the request out to bid with this award rule, and streams the winner's result.
             budget: as for `publish`.
             terms: with `award`, the other arguments of `delegate`.
 
         Raises:
-            ConfigurationError: the arguments do not fit together. Other errors come from the block and the loop: those
-                of `request`, and of `delegate`.
+            ConfigurationError: the arguments conflict. Entering the block and reading the chunks can raise the errors
+                of `request` and `delegate`.
         """
         check_terms(terms, award)
         message, kind = pair_of(what, reply, "stream")
@@ -123,19 +123,21 @@ class StreamMixin(DelegationMixin):
         timeout_s: float | None = None,
         budget: str = "",
     ) -> Answers[Any]:
-        """Asks several agents at once for answers in parts: ``async for sender, part in answers``. Parts come in the
-        order of their arrival. Leaving the block ends the agents' work.
+        """Requests streaming replies from several agents at once.
+
+        Read them with ``async for sender, part in answers``. Chunks are returned in arrival order. Leaving the block
+        cancels the agents' work.
 
         Args:
             what: as for `request`.
-            reply: as for `request`; the type of the parts.
-            to: the names of the agents; None for all that begin to answer within 5 s.
+            reply: as for `request`. It is the type of the chunks.
+            to: the names of the agents, or None for all agents that start to reply within 5 s.
             idle_s: as for `stream`.
             timeout_s: as for `stream`.
             budget: as for `publish`.
 
         Returns:
-            The answers. Agents that have failed are in ``.failures``; the others go on.
+            The replies. Agents that have failed are listed in ``.failures``, and the others continue.
         """
         message, kind = pair_of(what, reply, "stream_all")
         limits = limits_of(idle_s, timeout_s)

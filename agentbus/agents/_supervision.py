@@ -1,9 +1,9 @@
-"""The decision after a failure of a behavior, from the policy, past restarts, the failure and the time. Pure.
+"""Supervision, which decides whether an agent resumes, restarts or stops after a failure. No I/O.
 
-After Erlang's supervisors (restart intensity) and Akka's directives. Only a defect restarts an agent: an exception
-that is not one of agentbus's own. The errors in `errors` have external causes, such as a lost link or an agent that
-refused. The requester gets them, they are counted, and the agent goes on. If they counted as defects, a restart of the
-broker would stop every agent within a second, because each handler that waits for an answer fails then.
+The design follows Erlang's restart intensity and Akka's directives. Only a defect, which is any exception other than an
+`AgentBusError`, restarts an agent. An `AgentBusError` has an external cause, such as a lost connection or a refusal. It
+is counted and sent to the requester, and the agent continues. Otherwise a broker restart would stop every agent within
+a second, because it fails every handler that is waiting for a reply.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from ..errors import AgentBusError, ConfigurationError
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """Go on with the next message, in the same instance."""
+    """Continue with the next message in the same instance."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """Build the agent again, after `delay_s` seconds; its mailboxes are kept."""
+    """Rebuild the agent after `delay_s` seconds, and keep its mailboxes."""
 
     delay_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Give the agent up: waiting requests are answered, and its subscriptions end."""
+    """Stop the agent. Waiting requests get an error, and the subscriptions end."""
 
 
 @dataclass(frozen=True, slots=True)
 class Escalate:
-    """Give the whole node up."""
+    """Stop the whole node."""
 
 
 Decision = Resume | Restart | Stop | Escalate
@@ -45,17 +45,17 @@ Decision = Resume | Restart | Stop | Escalate
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Supervision:
-    """How an agent's failures are met.
+    """The policy for handling an agent's failures.
 
     Attributes:
-        max_restarts: restarts allowed within `within_s`; one failure more and `then` applies.
-        within_s: the window, seconds.
-        then: ``"stop"`` the agent or ``"escalate"`` to the node.
-        on_failure: ``"restart"`` the agent, or ``"resume"``: a failure costs its message only.
-        backoff_s: the second restart within the window waits that long, each further one twice as long as the one
-            before; the first is immediate.
-        max_backoff_s: no wait is longer.
-        start_s: seconds that the `@on_start` hooks may take together; longer is a failure.
+        max_restarts: the number of restarts allowed within `within_s`. After one more failure, `then` applies.
+        within_s: the length of that window, in seconds.
+        then: ``"stop"`` stops the agent, and ``"escalate"`` stops the node.
+        on_failure: ``"restart"`` restarts the agent. With ``"resume"``, only the failed message is affected.
+        backoff_s: the delay before the second restart within the window. The first restart is immediate, and each later
+            delay doubles.
+        max_backoff_s: the longest delay.
+        start_s: the time limit for all `@on_start` hooks together. Exceeding it is a failure.
     """
 
     max_restarts: int = 3
@@ -86,7 +86,7 @@ UNLIMITED = Supervision(on_failure="resume", max_restarts=sys.maxsize)
 
 
 def recent(policy: Supervision, restarts: Sequence[float], now: float) -> tuple[float, ...]:
-    """The restarts that still count."""
+    """Returns the restarts that are still within the policy's window."""
     return tuple(when for when in restarts if now - when < policy.within_s)
 
 
@@ -96,10 +96,10 @@ def decide(
     """Decides what follows a failure.
 
     Args:
-        restarts: when the agent was restarted before, seconds.
+        restarts: the times of earlier restarts, in seconds.
         failure: the exception.
-        now: seconds.
-        resumable: False if the agent has not started, so that it cannot go on.
+        now: the current time, in seconds.
+        resumable: False if the agent cannot continue, for example because it has not started.
     """
     if resumable and (policy.on_failure == "resume" or isinstance(failure, AgentBusError)):
         return Resume()

@@ -1,3 +1,3 @@
-"""Running agents on a node: mailboxes, workers, start, restart and stop, discovery."""
+"""Runs agents on a node: mailboxes, workers, start, restart, stop and service discovery."""
 
 __all__: list[str] = []

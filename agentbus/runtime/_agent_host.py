@@ -1,4 +1,4 @@
-"""An agent on a node, as its contexts and workers see it: its state, what there is around it, and its behaviors."""
+"""`AgentHost`, which gives an agent's contexts and workers access to its state, its behaviors and its node."""
 
 from __future__ import annotations
 
@@ -40,8 +40,10 @@ DIGEST_BYTES = 8
 
 @lru_cache(maxsize=1024)
 def source_of(kind: type[Agent]) -> str:
-    """A digest of the files that an agent's class is defined in, as they are when it is first hosted; empty where there
-    are none, as in a notebook."""
+    """Returns a digest of the source files of an agent class, so that programs can compare their agents' code.
+
+    The files are read when the class is first hosted. The digest is empty if there are no files, as in a notebook.
+    """
     digest = blake2b(digest_size=DIGEST_BYTES)
     for each in kind.__mro__[: kind.__mro__.index(Agent)]:
         try:
@@ -55,15 +57,9 @@ State = Literal["new", "starting", "running", "restarting", "stopping", "stopped
 
 
 class AgentHost(ABC):
-    """Implements `AgentView`. `AgentCell` changes the state.
+    """Implements `AgentView`, and creates the worker of each behavior. The subclass `AgentRunner` changes the state.
 
-    Args:
-        node: the node's side.
-        port: sends the agent's messages.
-        agent: the agent.
-
-    Attributes:
-        running, ended: see `AgentView`. They follow `state`, and each message reads them.
+    `running` and `ended` are derived from `state`. They are plain attributes because they are read for every message.
     """
 
     __slots__ = ("_log", "_node", "_rng", "agent", "ended", "name", "port", "running", "state", "workers")
@@ -79,7 +75,7 @@ class AgentHost(ABC):
         self._log: FilteringBoundLogger | None = None
         self._rng: random.Random | None = None
 
-    # -- its state -------------------------------------------------------------------------------------------------
+    # -- state ---------------------------------------------------------------------------------------------------------
 
     @property
     def restarting(self) -> bool:
@@ -89,7 +85,7 @@ class AgentHost(ABC):
     def failed(self, behavior: str, error: Exception) -> None:
         """See `AgentView.failed`."""
 
-    # -- what there is around it -----------------------------------------------------------------------------------
+    # -- node services -------------------------------------------------------------------------------------------------
 
     @property
     def node(self) -> str:
@@ -151,21 +147,18 @@ class AgentHost(ABC):
 
     @property
     def content(self) -> Content:
-        """Data of any size, in the agent's name."""
         return self._node.content_door.content(self.port)
 
     def node_statistics(self) -> NodeStatistics:
-        """The counts of the node that hosts it."""
         return self._node.statistics()
 
     def node_activity(self) -> ActivityTracker:
-        """Which agents of the node do something, from now on."""
         return self._node.activity()
 
-    # -- its behaviors ---------------------------------------------------------------------------------------------
+    # -- behaviors -----------------------------------------------------------------------------------------------------
 
     def _bind(self) -> None:
-        """Makes the workers, or gives those there are the handlers of this instance."""
+        """Creates the workers, or gives the existing workers the handlers of the current instance."""
         self._node.adopt(self.agent)
         for spec in (*type(self.agent).behaviors.on, *type(self.agent).behaviors.rpc):
             middleware = (*self._node.middleware, *spec.middleware)
@@ -193,19 +186,18 @@ class AgentHost(ABC):
         return type(self.agent).behaviors
 
     def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:
-        """The worker of a behavior."""
         return self.workers[self._key(spec)]
 
     def cost_of(self, spec: PolicySpec) -> Callable[[Any], float | None]:
-        """The cost method of a policy."""
         return getattr(self.agent, spec.cost)
 
     def policy_of(self, spec: PolicySpec) -> PolicyState:
-        """The state of a policy."""
         return policy_of(self.agent, spec.name)
 
     def _key(self, spec: OnSpec | RpcSpec) -> str:
-        """The method's name; with the type and topic if it has several `@on`."""
+        """Returns the name of a worker. It is the method's name, plus the type and topic if the method has several
+        `@on`.
+        """
         hears = self.behaviors.on
         if isinstance(spec, RpcSpec) or len(hears) == 1 or sum(other.name == spec.name for other in hears) == 1:
             return spec.name

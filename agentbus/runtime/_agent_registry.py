@@ -1,4 +1,4 @@
-"""The agents of one node: added, found by name, removed, and all stopped in the end."""
+"""The agents of a node: validating, adding, finding and removing them, and draining them when the node stops."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def check_agent(given: object, call: str, *, alone: bool = False) -> None:
 
     Args:
         given: the value.
-        call: how it is passed, ``run(...)`` say: the dots stand for the agents.
-        alone: only one can be passed there.
+        call: the call that received the value, such as ``run(...)``. The dots stand for the agents.
+        alone: whether that call takes only one agent.
     """
     if isinstance(given, Agent):
         return
@@ -60,16 +60,16 @@ def check_agents(given: object) -> None:
 
 
 def check_url(given: object) -> None:
-    """Raises `ConfigurationError` unless the value is a URL. Most often it is an agent."""
+    """Raises `ConfigurationError` unless the value is a string or None. The usual mistake is to pass an agent."""
     if given is None or isinstance(given, str):
         return
     if agents := _written(given):
         raise DefinitionError(f"Node takes a URL first: write Node(agents=[{', '.join(agents)}])")
-    raise ConfigurationError(f"url={given!r} is not a text: write 'nats://localhost:4222', say")
+    raise ConfigurationError(f"url={given!r} is not a string. Pass a URL such as 'nats://localhost:4222'.")
 
 
 def _written(given: object) -> list[str]:
-    """The agents in the given value, as a program would write them."""
+    """Returns source code for the agents in a value, for use in an error message."""
     if isinstance(given, Mapping):
         given = list(cast("Mapping[object, object]", given).values())
     if isinstance(given, list | tuple | set | frozenset):
@@ -82,8 +82,10 @@ T = TypeVar("T")
 
 
 def plays(agent: object, role: type[T]) -> TypeGuard[T]:
-    """Whether an agent has the methods of a Protocol. `isinstance` says the same, but takes 20 us for it. Most agents
-    lack even the first method."""
+    """Whether an agent implements a protocol through which it serves its node, such as `PeerProvider`.
+
+    `isinstance` alone takes 20 us. Most agents lack even the first method, so that is checked first.
+    """
     return hasattr(agent, _first_method(role)) and isinstance(agent, role)
 
 
@@ -93,24 +95,24 @@ def _first_method(role: type) -> str:
 
 
 EVENTS_S = 0.5
-"""Seconds of a stop in which live events that wait are still handled."""
+"""Seconds after the start of a stop during which waiting live events are still handled."""
 
 
 class AgentRegistry:
-    """One node's.
+    """Holds the agents of one node, and stops them in an order that loses as few messages as possible.
 
     Args:
-        node: the node.
-        drain_s: how long running handlers may go on after their agent was asked to stop.
+        node: the node that hosts the agents.
+        drain_s: how long running handlers may continue after their agent was asked to stop.
 
     Attributes:
-        cells: the agents by name.
+        cells: the runner of each agent, by name.
     """
 
     def __init__(self, node: Node, drain_s: float) -> None:
         self._node = node
         self.drain_s = drain_s
-        self._ends: set[asyncio.Task[None]] = set()  # of single agents: their stop hooks run there
+        self._ends: set[asyncio.Task[None]] = set()  # the tasks that stop agents and run their hooks
         self.cells: dict[str, AgentRunner] = {}
 
     async def add(self, agent: Agent, name: str | None, supervision: Supervision | None) -> None:
@@ -121,9 +123,9 @@ class AgentRegistry:
         if node.bus.guard is not None:
             node.bus.guard.vouch(name)
         if name in self.cells:
-            raise AgentExists(f"node {node.name!r} hosts an agent {name!r} already: give this one another name=")
+            raise AgentExists(f"node {node.name!r} hosts an agent {name!r} already. Pass another name= for this one.")
         if is_hosted(agent):
-            raise AgentExists(f"this instance of {type(agent).__name__} is hosted already: make one for each name")
+            raise AgentExists(f"this instance of {type(agent).__name__} is hosted already. Create one for each name.")
         self._check_approvals(name, agent)
         cell = AgentRunner(node, node.port.named(name), agent, supervision)
         self.cells[name] = cell
@@ -141,18 +143,18 @@ class AgentRegistry:
             raise
 
     def _check_approvals(self, name: str, agent: Agent) -> None:
-        """Raises `ConfigurationError`: a second desk, or calls to approve and none."""
+        """Raises `ConfigurationError` for a second approvals agent, or if the agent needs one and the node has none."""
         node, needs = self._node, type(agent).behaviors.needs
         if plays(agent, ApprovalDesk):
             for other, cell in self.cells.items():
                 if plays(cell.agent, ApprovalDesk):
                     raise ConfigurationError(
-                        f"node {node.name!r} asks for approval at {other!r} already: leave {name!r} out"
+                        f"node {node.name!r} already has the approvals agent {other!r}. Remove {name!r}."
                     )
         if needs and node.approvals is None:
             raise ConfigurationError(
-                f"agent {name!r} does nothing without a person's approval ({', '.join(needs)}), and node {node.name!r} "
-                "has no desk to ask at: add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
+                f"agent {name!r} needs a person's approval ({', '.join(needs)}), and node {node.name!r} "
+                "has no approvals agent: add agentbus.security.approvals.Approvals(approvers=[...]) to its agents"
             )
 
     def find(self, name: str) -> AgentRunner:
@@ -167,7 +169,7 @@ class AgentRegistry:
         """Whether a behavior of one of the agents runs in that task."""
         return task in self._ends or any(cell.runs(task) for cell in self.cells.values())
 
-    # -- the end of one, or all ------------------------------------------------------------------------------------
+    # -- stopping ------------------------------------------------------------------------------------------------------
 
     async def remove(self, cell: AgentRunner) -> None:
         """Stops an agent: see `Node.remove`."""
@@ -192,21 +194,21 @@ class AgentRegistry:
         bus, loop = self._node.bus, asyncio.get_running_loop()
         deadline = loop.time() + self.drain_s
         cells = list(self.cells.values())
-        # Step 1: end the subscriptions of all agents at once. The broker may have assigned requests to this node
-        # already. After the answer to `flush` all of them have arrived.
+        # Step 1: end the subscriptions of all agents at once. The broker may already have assigned requests to this
+        # node. They have all arrived when `flush` returns.
         for cell in cells:
             cell.begin_stop()
         with suppress(NotConnected, Unauthorized):
             await bus.transport.flush(timeout_s=min(1.0, self.drain_s))
 
-        # Step 2: refuse the requests that wait, and send the answers now. So their senders can ask other nodes while
-        # the running handlers go on here.
+        # Step 2: refuse the waiting requests and send those replies now, so that their senders can try other nodes
+        # while the running handlers finish here.
         for cell in cells:
             cell.refuse_waiting()
         bus.end_turn()
 
-        # Step 3: let the running handlers finish. Live events can't be returned to anybody, so some of those that wait
-        # are still handled, for a shorter time.
+        # Step 3: let the running handlers finish. Live events cannot be redelivered, so waiting ones are still handled
+        # for a short time.
         events_until = min(deadline, loop.time() + EVENTS_S)
         while (running := [task for cell in cells for task in cell.tasks()]) and loop.time() < deadline:
             waiting = loop.time() < events_until and any(cell.waiting for cell in cells)
@@ -215,11 +217,11 @@ class AgentRegistry:
                 for cell in cells:
                     cell.drop_waiting()
 
-        # Step 4: cancel the other handlers, run `@on_stop`, and send what it has posted.
+        # Step 4: cancel the remaining handlers, run `@on_stop`, and send the messages that it has queued.
         await asyncio.gather(*map(self._ending, cells))
         bus.end_turn()
 
-        # Step 5: large messages are fetched from here.
+        # Step 5: wait until receivers have fetched the large messages that this node has sent.
         if bus.departures is not None:
             await bus.departures.end(deadline - loop.time())
 

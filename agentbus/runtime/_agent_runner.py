@@ -1,12 +1,11 @@
-"""A cell: one agent on a node. (The name is Akka's ActorCell.)
+"""The state machine of one agent: start, supervision, restart and stop.
 
-It runs the agent's ticks, and carries out the decisions of supervision. What contexts and workers see of it is in
-`agent_host`. Hooks and lifespans run in `lifecycle` and `companion`, functions of `Context.work` in `computing`.
-Subscriptions are in `intake`. A restart makes the agent again from its first arguments. Its mailboxes and subscriptions
-stay, so it misses no message.
+The states are new -> starting -> running <-> restarting. Any state can lead to stopping -> stopped, or to failed if
+supervision gives up. A restart rebuilds the agent from its constructor arguments. The mailboxes and subscriptions are
+kept, so no message is missed.
 
-States: new -> starting -> running <-> restarting; any -> stopping -> stopped; or -> failed, when supervision gives
-it up.
+The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
+`_dispatcher`, and `Context.work` to `_executor`.
 """
 
 from __future__ import annotations
@@ -29,28 +28,32 @@ from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks
 from ._task_errors import failure_of, let_go, settle
 
 HOOK_S = 5.0
-"""Seconds that a cancelled handler has to end. Stop hooks and lifespans have this time or `drain_s`, the longer one."""
+"""Seconds that a cancelled handler gets to end. Stop hooks and lifespans get this time or `drain_s`, whichever is
+longer.
+"""
 
 LEAST_PAUSE_S = 0.1
-"""Seconds after which an agent's own loop begins again that has failed several times."""
+"""The shortest delay, in seconds, before a background task that has failed repeatedly is restarted."""
 
 
 def _checked(policy: object, agent: str) -> Supervision:
-    """The policy. Raises `ConfigurationError` when the agent keeps something of its own under that name."""
+    """Returns the policy. Raises `ConfigurationError` if the agent uses the attribute `supervision` for something
+    else.
+    """
     if not isinstance(policy, Supervision):
         text = f"agent {agent!r}: its attribute `supervision` is a {type(policy).__name__}, not a Supervision"
-        raise ConfigurationError(f"{text}: give what is your own another name")
+        raise ConfigurationError(f"{text}. Rename your attribute.")
     return policy
 
 
 class AgentRunner(AgentHost):
-    """Hosts one agent.
+    """Starts one agent, carries out the decisions of its supervision, and stops it.
 
     Args:
-        node: the node's side.
+        node: the node that hosts the agent.
         port: sends the agent's messages.
-        agent: the agent; never started before.
-        supervision: in place of the class's.
+        agent: an agent that has not been started yet.
+        supervision: overrides the policy of the agent's class.
     """
 
     __slots__ = (
@@ -75,15 +78,15 @@ class AgentRunner(AgentHost):
         self._intake = Dispatcher(self, node)
         self._tickers: tuple[PeriodicTask, ...] = ()
         self._lifecycle: asyncio.Task[None] | None = None
-        self._life: LifecycleHooks | None = None  # of the instance, until its last method has run
+        self._life: LifecycleHooks | None = None  # set until the instance's last hook has run
         self._companions: tuple[BackgroundTask, ...] = ()
         self.ticks: dict[str, Counters] = {}
 
     def _become(self, state: State, *, draining: bool = False) -> None:
-        """Changes the state, and tells the node if handlers may run now that could not, or the other way round.
+        """Changes the state, and notifies the node if `running` has changed.
 
         Args:
-            draining: handlers may still run while it stops.
+            draining: whether handlers may still run while the agent stops.
         """
         ran = self.running
         self.state = state
@@ -98,11 +101,11 @@ class AgentRunner(AgentHost):
     # -- starting --------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Runs `@on_start`, then begins to hear. Restarts as supervision says.
+        """Runs `@on_start` and then subscribes. Failures are retried according to the supervision policy.
 
         Raises:
-            AgentStopped: supervision gave it up; the last failure is the cause.
-            Closed: it was stopped meanwhile.
+            AgentStopped: supervision gave up. The last failure is the exception's cause.
+            Closed: the agent was stopped in the meantime.
         """
         self._become("starting")
         mark_hosted(self.agent, True)
@@ -129,8 +132,11 @@ class AgentRunner(AgentHost):
             raise Closed(f"agent {self.name!r} was stopped before it had started")
 
     async def _bring_up(self, *, rebuild: bool) -> None:
-        """Makes a new instance, if `rebuild`, and runs the start hooks. After a failure it tries again, until they pass
-        or supervision gives the agent up. At the first start, the exception then goes to the caller of `add`."""
+        """Runs the start hooks, on a new instance if `rebuild` is set.
+
+        Failures are retried until supervision gives up. At the first start, the exception then reaches the caller of
+        `add`.
+        """
         first = not rebuild
         while True:
             step = "__init__" if rebuild else "on_start"
@@ -168,7 +174,7 @@ class AgentRunner(AgentHost):
 
     @property
     def unhandled(self) -> int:
-        """Messages sent to this agent by name that it has no behavior for."""
+        """The number of messages sent to this agent by name for which it has no behavior."""
         return self._intake.unhandled
 
     def _run(self) -> None:
@@ -186,7 +192,7 @@ class AgentRunner(AgentHost):
         for worker in self.workers.values():
             worker.resume()
 
-    # -- failing ---------------------------------------------------------------------------------------------------
+    # -- failures ------------------------------------------------------------------------------------------------------
 
     @property
     def _policy_after_start(self) -> Supervision:
@@ -207,7 +213,7 @@ class AgentRunner(AgentHost):
         self._node.reporting.behavior_failed(self.name, behavior, error, self.state)
 
     def _broke(self, behavior: str, error: Exception) -> None:
-        """A lifespan has ended before its agent, which can't go on without what it opened."""
+        """Handles a lifespan that ended early. The agent cannot continue without the lifespan's resource."""
         loop = self.port.bus.loop
         if self.state == "starting":
             loop.call_later(UNCLAIMED_S, self._broke, behavior, error)
@@ -217,7 +223,7 @@ class AgentRunner(AgentHost):
             self._lifecycle = loop.create_task(self._end_instance(), name=f"{self.name}: end")
 
     def _returned(self, companion: BackgroundTask) -> None:
-        """An agent's own loop has come to its end, and its node ends with it."""
+        """Stops the node because a background task has returned."""
         if self.state == "running":
             self.log.warning(
                 "a lifespan without `yield` has returned, so its node stops: write `yield` after opening a client or "
@@ -227,8 +233,11 @@ class AgentRunner(AgentHost):
             self._node.agent_ended(self.name, None, escalate=True)
 
     def _companion_failed(self, companion: BackgroundTask, error: Exception) -> float | None:
-        """Says after how many seconds an agent's own loop begins again; None if it doesn't, or the whole agent does.
-        An external cause, such as a lost connection, ends no agent."""
+        """Returns the delay before a failed background task is restarted.
+
+        Returns None if the task is not restarted, or if the whole agent is. An external failure, such as a lost
+        connection, never stops the agent.
+        """
         if self.state != "running" or (self._policy.on_failure == "restart" and not isinstance(error, AgentBusError)):
             self._fail(companion.name, error)
             return None
@@ -243,7 +252,9 @@ class AgentRunner(AgentHost):
         pause_s = decision.delay_s if isinstance(decision, Restart) else self._policy.max_backoff_s
         pause_s = max(pause_s, LEAST_PAUSE_S) if before else pause_s
         self._node.reporting.behavior_failed(self.name, companion.name, error, "resume")
-        self.log.warning("a lifespan failed: it begins again", behavior=companion.name, error=said(error), in_s=pause_s)
+        self.log.warning(
+            "a lifespan failed and will be restarted", behavior=companion.name, error=said(error), in_s=pause_s
+        )
         return pause_s
 
     def _carry_out(self, decision: Decision, error: Exception, now: float) -> None:
@@ -276,12 +287,12 @@ class AgentRunner(AgentHost):
             self._run()
 
     async def _end_instance(self) -> None:
-        # `@on_stop` is the instance's last call, so its cancelled handlers have to end before.
+        # `@on_stop` is the last call on an instance, so its cancelled handlers must end first.
         await settle([*self.tasks(), *self._others()], HOOK_S)
         await self._run_stop_hooks()
 
     def _others(self) -> list[asyncio.Task[None]]:
-        """The tasks that run whether there is work or not."""
+        """Returns the periodic and background tasks, which run even without messages."""
         return [*(ticker.task for ticker in self._tickers), *(companion.task for companion in self._companions)]
 
     def _give_up(self, error: AgentStopped, *, escalate: bool, tell: bool = True) -> None:
@@ -307,7 +318,9 @@ class AgentRunner(AgentHost):
     # -- stopping --------------------------------------------------------------------------------------------------
 
     def begin_stop(self) -> None:
-        """Stops taking work. Running handlers go on. Waiting messages wait for `refuse_waiting` or their turn."""
+        """Stops accepting work. Running handlers continue, and waiting messages stay until `refuse_waiting` or their
+        turn.
+        """
         if self._lifecycle is not None:
             self._lifecycle.cancel()
         # `running` stays true, so that handlers can still take the messages that wait.
@@ -319,23 +332,23 @@ class AgentRunner(AgentHost):
         self._intake.end()
 
     def refuse_waiting(self) -> None:
-        """Answers waiting requests with `Busy` and gives waiting durable events back; live events stay."""
+        """Answers waiting requests with `Busy`, and returns waiting durable events to the stream. Live events stay."""
         for worker in self.workers.values():
             if not isinstance(worker, EventWorker):
                 worker.reject_waiting("its agent is stopping")
 
     @property
     def waiting(self) -> bool:
-        """Whether messages wait for their turn."""
+        """Whether any mailbox holds messages."""
         return any(worker.waiting for worker in self.workers.values())
 
     def drop_waiting(self) -> None:
-        """Drops the messages that still wait. Running handlers go on."""
+        """Drops the messages that are still waiting. Running handlers continue."""
         for worker in self.workers.values():
             worker.halt("its agent is stopping")
 
     def tasks(self) -> list[asyncio.Task[None]]:
-        """The tasks that run now."""
+        """Returns the tasks that are handling a message or a tick."""
         ticks = [ticker.task for ticker in self._tickers if ticker.ticking]
         return [*(task for worker in self.workers.values() for task in worker.tasks), *self._intake.tasks, *ticks]
 
@@ -348,7 +361,7 @@ class AgentRunner(AgentHost):
 
     async def end(self) -> None:
         """Drops the messages that still wait, cancels the running handlers, and runs `@on_stop`."""
-        # Step 1: no handler begins any more, and those that run are cancelled.
+        # Step 1: start no more handlers, and cancel the running ones.
         self._become(self.state)
         for worker in self.workers.values():
             worker.reject_waiting("its node is gone")
@@ -358,13 +371,13 @@ class AgentRunner(AgentHost):
         others = self._others()
         for task in others:
             task.cancel()
-        # Step 2: wait for them, but not for ever.
+        # Step 2: wait a limited time for them to end.
         for task in await settle([*self.tasks(), *others, *([self._lifecycle] if self._lifecycle else [])], HOOK_S):
-            self.log.error("a behavior ignores its cancellation: it is left behind", behavior=task.get_name())
+            self.log.error("a behavior ignores its cancellation and is left behind", behavior=task.get_name())
             let_go(task)
         self.drop_waiting()  # the rest of a frame whose handler was cancelled
         await settle([task for worker in self.workers.values() for task in worker.after_handlers()], HOOK_S)
-        # Step 3: `@on_stop`, also for an agent that was given up: it may hold files or tasks.
+        # Step 3: run `@on_stop`. Even an agent that has failed for good may hold files or tasks.
         await self._run_stop_hooks()
         if self.state == "stopping":
             self._become("stopped")
@@ -374,7 +387,7 @@ class AgentRunner(AgentHost):
         mark_hosted(self.agent, False)
 
     def abort(self) -> None:
-        """Ends at once, as a crash would: no answers, no hooks."""
+        """Ends the agent as a crash would, without replies or hooks."""
         self._become("failed")
         if self._life is not None:
             self._life.abort()
@@ -403,7 +416,7 @@ class AgentRunner(AgentHost):
         return sum([worker.counters.events for worker in self.workers.values()])
 
     def statistics(self) -> AgentStatistics:
-        """The counts of this moment."""
+        """Returns a snapshot of the agent's counters."""
         return AgentStatistics(
             name=self.name,
             state=self.state,

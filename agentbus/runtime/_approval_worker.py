@@ -1,10 +1,10 @@
-"""The worker of an `@rpc` that needs a person's approval: a call is held until a desk has settled it.
+"""The worker of an `@rpc` whose requests need a person's approval.
 
-A call that waits for a person has no place in the mailbox yet and occupies none of the behavior's `concurrency`, so
-others pass it by. It is bounded all the same: calls that wait for a person and messages in the mailbox are at most
-`mailbox` together. There is no way into the mailbox but by a yes: without a desk a call is refused.
+A request is held outside the mailbox until the node's approvals agent has decided. It uses none of the behavior's
+`concurrency`, so other requests can overtake it. Held and queued requests together are limited to `mailbox`. Only an
+approval moves a request into the mailbox, and without an approvals agent the request is refused.
 
-Invariant: each call held is answered, or its requester has stopped waiting.
+Invariant: every held request is answered, unless its requester has stopped waiting.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from ._mailbox import part
 from ._request_worker import RequestWorker
 
 MAX_BYTES = 256 * 1024
-"""Of a request that a person is to approve: it has to be shown whole."""
+"""The size limit of a request that needs approval. The person must be shown the whole request."""
 
 
 class _PendingApproval:
-    """A call that waits for a person."""
+    """A request that is waiting for a person's decision."""
 
     __slots__ = ("inbound", "withdraw")
 
@@ -52,7 +52,7 @@ class ApprovalWorker(RequestWorker):
         self._held: set[_PendingApproval] = set()
 
     def offer(self, inbound: Inbound) -> None:
-        """Asks for each message of a frame that is accepted. Approved messages come to the mailbox later."""
+        """Asks for approval of each accepted message in a frame. Approved messages enter the mailbox later."""
         admitted = self.let_in(inbound)
         if admitted is None:
             return
@@ -81,7 +81,7 @@ class ApprovalWorker(RequestWorker):
 
     def _hold(self, inbound: Inbound) -> None:
         if self.host.ended:
-            self.take_in(inbound)  # which says that the agent is gone
+            self.take_in(inbound)  # replies that the agent is gone
             return
         desk = self._approving.approvals
         held = _PendingApproval(inbound)
@@ -92,9 +92,9 @@ class ApprovalWorker(RequestWorker):
                 return
             question = self._question(inbound, message)
             if self.queued >= self.spec.mailbox:
-                raise Busy(f"{self._name}: {self.spec.mailbox} calls wait already")
+                raise Busy(f"{self._name}: {self.spec.mailbox} calls are already waiting")
             if desk is None:
-                raise Busy(f"{self._name}: nobody here can be asked for approval {question.approval!r}")
+                raise Busy(f"{self._name}: this node has no agent that can ask for approval {question.approval!r}")
             self._held.add(held)
             self._note("approval asked", held, ())
             send_note(self.port, inbound, 0, Signs.Note(waits_for=question.approval))
@@ -102,19 +102,19 @@ class ApprovalWorker(RequestWorker):
         except AgentBusError as error:
             self._held.discard(held)
             self._refuse(inbound, error)
-        except Exception as error:  # the desk's own: without its word nothing is done
-            self.host.dropped(self.spec.name, 1, f"its desk raised {type(error).__name__}: {said(error)}")
+        except Exception as error:  # the approvals agent failed, so the request is not approved
+            self.host.dropped(self.spec.name, 1, f"its approvals agent raised {type(error).__name__}: {said(error)}")
             if held in self._held:
                 self._held.discard(held)
                 self._refuse(inbound, HandlerFailed(said(error), error_type=type(error).__name__))
 
     def _asks_for(self, message: Message) -> bool:
-        """Whether a person has to agree to this request."""
+        """Whether this request needs approval."""
         assert isinstance(self.spec, RpcSpec)
         return asks_for(self.spec.when, message, self.host.log.bind(behavior=self.spec.name))
 
     def _question(self, inbound: Inbound, message: Message) -> Question:
-        """The question for the person. Raises `PayloadTooLarge`."""
+        """Builds the question for the approver. Raises `PayloadTooLarge`."""
         frame = inbound.frame
         payload = message.SerializeToString(deterministic=True) if inbound.foreign == "json" else frame.payloads[0]
         if len(payload) > MAX_BYTES:
@@ -122,7 +122,7 @@ class ApprovalWorker(RequestWorker):
             raise PayloadTooLarge(text)
         wait_s, limit_ms = None, frame.deadlines_ms[0] if frame.deadlines_ms else 0
         if frame.asking is not None and frame.asking.queue_ms:
-            limit_ms = frame.asking.queue_ms  # the time before its handler begins does not count
+            limit_ms = frame.asking.queue_ms  # the handler's timeout has not started yet
         if limit_ms:
             wait_s = inbound.received_s + limit_ms / 1000 - self.host.port.bus.loop.time()
         assert isinstance(self.spec, RpcSpec)
@@ -156,8 +156,9 @@ class ApprovalWorker(RequestWorker):
         return settle
 
     def _note(self, what: str, held: _PendingApproval, why: object) -> None:
-        """Records the decision for ``agentbus why`` and for logs. A foreign client's call has no id, and is not
-        recorded."""
+        """Records the decision for ``agentbus why`` and the log. Requests from plain clients have no id and are not
+        recorded.
+        """
         frame, host, spec = held.inbound.frame, self.host, self.spec
         assert isinstance(spec, RpcSpec)
         if frame.source:
@@ -172,7 +173,7 @@ class ApprovalWorker(RequestWorker):
         self.counters.received += 1
         if isinstance(error, DeadlineExceeded):
             self.counters.expired += 1
-        elif not isinstance(error, SchemaMismatch):  # which is counted as malformed
+        elif not isinstance(error, SchemaMismatch):  # already counted as malformed
             self.counters.refused += 1
         if inbound.engagement is not None:
             inbound.engagement.end()

@@ -1,4 +1,4 @@
-"""An `@every` at work: one task, one tick after the other; and how hooks are run."""
+"""The tasks of an agent that run without a message: `@every` behaviors, and `@lifespan` methods without `yield`."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from ._task_errors import call
 
 
 class BackgroundTask:
-    """Runs the method while the agent runs.
+    """Runs a `@lifespan` without `yield`, such as the agent's own loop or a web server, for as long as the agent runs.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         name: the method's name.
         act: the method.
         returned: called when the method has returned.
-        failed: called when it has raised. Returns the seconds after which it begins again, None if it doesn't.
+        failed: called when the method has raised. It returns the seconds until a restart, or None for no restart.
 
     Attributes:
-        failures: when it failed before, seconds; `failed` keeps them.
+        failures: the times of earlier failures in seconds, maintained by `failed`.
     """
 
     __slots__ = ("_act", "_failed", "_host", "_returned", "failures", "name", "task")
@@ -65,17 +65,13 @@ class BackgroundTask:
 
 
 SETTLED_S = 0.05
-"""Seconds for which an immediate first tick waits for the other agents of a node that starts."""
+"""Seconds that an immediate first tick waits for the other agents of a starting node."""
 
 
 class PeriodicTask:
-    """Ticks until it is ended, or a failure stops the host. A tick that is late delays the next; none are made up for.
+    """Runs an `@every` behavior until it is ended or the agent stops running.
 
-    Args:
-        host: the agent's side.
-        spec: when.
-        act: the behavior.
-        counters: where it counts.
+    Ticks run one after another. A late tick delays the next one, and missed ticks are not made up.
     """
 
     __slots__ = ("_act", "_contexts", "_counters", "_due", "_host", "_over", "_resting", "_spec", "task")
@@ -100,11 +96,11 @@ class PeriodicTask:
 
     @property
     def ticking(self) -> bool:
-        """Whether a tick runs now."""
+        """Whether a tick is running."""
         return not self._resting and not self.task.done()
 
     def end(self) -> None:
-        """No further tick; one that runs may finish."""
+        """Prevents further ticks. A running tick may finish."""
         self._over = True
         if self._resting:
             self.task.cancel()
@@ -113,7 +109,7 @@ class PeriodicTask:
         host, spec, counters = self._host, self._spec, self._counters
         loop, settled = host.port.bus.loop, host.port.bus.settled
         clean = context.copy()
-        if spec.immediately and not settled.is_set():  # a first look around should find the node's other agents
+        if spec.immediately and not settled.is_set():  # the first tick should see the node's other agents
             with suppress(TimeoutError):
                 async with asyncio.timeout(SETTLED_S):
                     await settled.wait()

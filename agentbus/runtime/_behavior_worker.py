@@ -1,15 +1,15 @@
-"""A worker: one behavior of one agent at work.
+"""The base class of workers. A worker owns the mailbox of one behavior and runs its handler.
 
-It has the behavior's mailbox and runs its handler: in order and one at a time, or `concurrency` at once. A task
-exists only while there are messages to handle, so an idle agent costs no task. Starting a task costs as much as waking
-one that waits.
+It runs up to `concurrency` handlers at once. Tasks exist only while there are messages, so an idle agent costs no task.
+Starting a task costs no more than waking one. A task ends early if a handler has changed its context variables (see
+`_context_vars`), and `_ended` then starts a new one.
 
-Invariants: at most `mailbox` messages wait; every request taken is answered unless its requester has stopped
-waiting; every durable job taken is settled; soon after the mailbox is empty, no task is left. (`EventWorker` is here;
-`RequestWorker` in request_worker.py, `DurableWorker` in durable_worker.py.)
+The subclasses are in `_event_worker`, `_request_worker` and `_durable_worker`. They keep these invariants:
 
-A task ends early when a message has changed its context (`clean_context`). `_ended` then starts another one for the
-messages that are left.
+* At most `mailbox` messages wait.
+* Every accepted request is answered, unless its requester has stopped waiting.
+* Every accepted durable event is acknowledged, retried or dead-lettered.
+* Soon after the mailbox is empty, no task is left.
 """
 
 from __future__ import annotations
@@ -38,23 +38,23 @@ from ._keyed_queue import KeyedQueue
 from ._mailbox import Mailbox, part
 
 SLICE_S = 0.002
-"""How long a worker whose handlers never wait may keep the event loop, seconds."""
+"""Seconds for which a worker whose handlers never suspend may occupy the event loop."""
 
 
 SENDERS = 4096
-"""Senders of too much that are remembered."""
+"""The number of senders over their rate limit that are remembered."""
 
 
 class BehaviorWorker(ABC):
     """Runs one behavior.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         spec: the behavior.
-        handler: handles a message; replaced when the agent restarts.
+        handler: handles a message. It is replaced when the agent restarts.
 
     Attributes:
-        turns: the order of requests by key, where there is one.
+        turns: the per-key queue, if the behavior has a `key`.
     """
 
     __slots__ = (
@@ -85,13 +85,15 @@ class BehaviorWorker(ABC):
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
         self.tasks: dict[asyncio.Task[None], HandlerTask | None] = {}
         self.turns: KeyedQueue | None = None
-        self._watches_queue = False  # whether `_saturated` has been called for the present queue
-        self._fresh: set[asyncio.Task[None]] | None = None  # of these, those that have taken nothing yet
+        self._watches_queue = False  # whether `_saturated` was called for the current backlog
+        self._fresh: set[asyncio.Task[None]] | None = None  # tasks that have not taken a message yet
         self.contexts = host.port.bus.shared(CleanContexts)
         self.records = host.port.bus.shared(JobRecords)
 
     def admit(self, inbound: Inbound) -> Inbound | None:
-        """The messages of a frame that its sender's rate allows. The others are refused and counted."""
+        """Returns the messages of a frame that are within the sender's rate limit. The others are refused and
+        counted.
+        """
         if self._buckets is None:
             return inbound
         count = len(inbound.frame.payloads)
@@ -106,7 +108,7 @@ class BehaviorWorker(ABC):
         return part(inbound, range(passed)) if passed else None
 
     def limited(self, inbound: Inbound, places: range, bucket: Bucket) -> None:
-        """Tells of messages that their sender may not send now; of a flood now and then."""
+        """Reports messages that exceed their sender's rate limit. A continuing flood is reported only occasionally."""
         count = bucket.tell(len(places))
         if not count:
             return
@@ -121,17 +123,18 @@ class BehaviorWorker(ABC):
             bus.watcher.saw(inbound.principal, FLOOD, count / bucket.rate.per_s)
 
     def offer(self, inbound: Inbound) -> None:
-        """Takes the messages of a frame that its sender may send."""
+        """Accepts the permitted messages of a frame into the mailbox."""
         admitted = self.let_in(inbound)
         if admitted is not None:
             self.take_in(admitted)
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
-        """The messages of a frame that are accepted: their sender may send them now, and has signed them if required.
-        The others are refused."""
-        if self.records.at_work:  # a winner that sends its buyer a message is at work
+        """Returns the messages of a frame that pass the rate limit and the signature requirement. The others are
+        refused.
+        """
+        if self.records.at_work:  # a message from a winner shows its buyer that it is still working
             self.records.heard(inbound.frame.source, self.host.name)
-        if self._buckets is not None and inbound.engagement is None:  # else its call was admitted
+        if self._buckets is not None and inbound.engagement is None:  # an award was already admitted with its call
             admitted = self.admit(inbound)
             if admitted is None:
                 return None
@@ -170,7 +173,7 @@ class BehaviorWorker(ABC):
 
     def refuse_unsigned(self, inbound: Inbound) -> None:
         """Refuses unsigned messages, and answers unsigned requests."""
-        error = Unauthorized(f"{self.host.name}.{self.spec.name} takes only what is signed")
+        error = Unauthorized(f"{self.host.name}.{self.spec.name} accepts only signed messages")
         self.counters.received += 1
         self.counters.refused += 1
         self.host.port.bus.refuse(inbound.subject, error)
@@ -178,12 +181,12 @@ class BehaviorWorker(ABC):
 
     @property
     def waiting(self) -> int:
-        """Messages in its mailbox."""
+        """The number of messages in the mailbox."""
         return self.mailbox.size
 
     @property
     def queued(self) -> int:
-        """Messages that wait."""
+        """The number of waiting messages, including those held outside the mailbox."""
         return self.waiting
 
     def resume(self) -> None:
@@ -203,7 +206,7 @@ class BehaviorWorker(ABC):
                 self.keep(task)
 
     def keep(self, task: asyncio.Task[None]) -> None:
-        """Counts a task among its own until it has ended."""
+        """Tracks a task as one of this worker's tasks until it ends."""
         self.tasks[task] = None
         task.add_done_callback(self._ended)
 
@@ -212,24 +215,25 @@ class BehaviorWorker(ABC):
         if self._fresh:
             self._fresh.discard(task)
         await self._run(context)
-        # What comes before `_ended` is called gets a task at once. Later messages to other behaviors would overtake it.
+        # Free the slot now, not in `_ended`. Otherwise a message that arrives in between would be overtaken by later
+        # messages to other behaviors.
         self.tasks.pop(task, None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if self._fresh:
-            self._fresh.discard(task)  # it was cancelled before it had begun
+            self._fresh.discard(task)  # it was cancelled before it started
         if self.turns is not None:
             self.turns.release(task)
         self.tasks.pop(task, None)
         error = None if task.cancelled() else task.exception()
         if isinstance(error, Exception):
             self.host.failed(self.spec.name, error)
-        if self.host.ended:  # the rest of a frame that it was at has come back
+        if self.host.ended:  # the task may have returned the rest of its frame
             self.reject_waiting("its agent is gone")
         self.resume()
 
     def reject(self, inbound: Inbound, places: range, why: str) -> None:
-        """Gives messages up without handling them."""
+        """Drops messages without handling them."""
         self.counters.dropped += len(places)
         self.host.dropped(self.spec.name, len(places), why)
 
@@ -252,7 +256,7 @@ class BehaviorWorker(ABC):
         """Called when the agent has stopped."""
 
     def halt(self, why: str) -> None:
-        """Begins no further message. Running handlers go on."""
+        """Starts no further handlers. Running handlers continue."""
         self.reject_waiting(why)
 
     def cancel(self, but: asyncio.Task[None] | None = None) -> None:
@@ -262,7 +266,7 @@ class BehaviorWorker(ABC):
                 task.cancel()
 
     def after_handlers(self) -> Collection[asyncio.Task[None]]:
-        """Tasks that go on after the handlers. A stop waits for them, a restart doesn't."""
+        """Returns the tasks that continue after the handlers. A stop waits for them, but a restart does not."""
         return ()
 
     def failed(self, error: Exception) -> None:
@@ -271,7 +275,7 @@ class BehaviorWorker(ABC):
         self.host.failed(self.spec.name, error)
 
     def parse(self, inbound: Inbound, index: int) -> Message:
-        """The message. Raises `SchemaMismatch`, counted as malformed."""
+        """Parses a message. Raises `SchemaMismatch` and counts the message as malformed if that fails."""
         payload = inbound.frame.payloads[index]
         try:
             if inbound.foreign == "json":
@@ -292,12 +296,13 @@ class BehaviorWorker(ABC):
 
     @abstractmethod
     async def _run(self, context: contextvars.Context) -> None:
-        """Handles waiting messages until the mailbox is empty, the host has stopped, or a message has changed
-        `context`, in which this runs."""
+        """Handles waiting messages until the mailbox is empty, the agent stops, or a handler changes the task's
+        `context`.
+        """
 
 
 def answer(host: AgentView, inbound: Inbound, index: int, outcome: Message | BaseException) -> None:
-    """Answers a request with a message or an error, in kind; does nothing when no answer is wanted."""
+    """Sends a reply or an error in the format of the request. Does nothing if the sender wants no reply."""
     if not inbound.reply:
         return
     error = outcome if isinstance(outcome, BaseException) else None

@@ -1,11 +1,11 @@
-"""Bidding: a policy behavior's answers to calls for proposals, and the outcomes of its bids.
+"""The bidder's side of the contract net protocol: answering calls for proposals and accepting awards.
 
-A call is answered at once, in the transport's callback, because the cost method is quick. The job is kept until the
-call's deadline, so that the award need not carry it again. An award puts the job into the behavior's mailbox. From
-there it is handled like a request: in order, within its deadline, and always answered.
+A call is answered directly in the transport's callback, because the cost method is fast. The job is stored until the
+call's deadline, so the award need not carry it again. An award puts the job into the behavior's mailbox, where it is
+handled like any request.
 
-Invariants: at most `OPEN` bids wait, with `HELD` bytes of jobs; beyond that the oldest is forgotten. A job is begun
-once, however often its award comes.
+Invariants: at most `OPEN` bids with `HELD` bytes of jobs are stored, and the oldest bid is dropped beyond that. A job
+starts only once, however often its award arrives.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ from ._behavior_worker import answer
 from ._subcontracting import Subcontractor, WonJob
 
 OPEN = 4096
-"""Bids that may wait for a decision, and awards that are remembered, for each behavior."""
+"""The number of open bids, and of remembered awards, for each behavior."""
 
 HELD = 64 << 20
-"""Bytes of jobs that the open bids of a behavior hold at most; one is always kept."""
+"""The total size in bytes of the jobs in a behavior's open bids. At least one bid is always stored."""
 
 _BID = ("behavior", "value", "cost", "weight", "bid")
 _REFUSED = ("behavior", "value", "cost", "weight", "reason")
 _TOOK = ("behavior", "price", "payment")
-"""The facts that are recorded of each decision."""
+"""The fields that are recorded for each kind of decision."""
 
 _KINDS: dict[str, type[Award | Cancellation]] = {AWARD: Award, CANCELLATION: Cancellation}
 
 
 class OpenBid(NamedTuple):
-    """A bid that waits for a decision. `awards`: how many jobs the agent had been awarded when it bid."""
+    """A bid that is waiting for a decision. `awards` is the number of jobs that the agent had won when it bid."""
 
     job: bytes
     terms: Terms
@@ -62,12 +62,12 @@ class Bidder:
     """Bids for one behavior of one agent.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         spec: the behavior.
-        offer: takes an awarded job into the behavior's mailbox.
+        offer: puts an awarded job into the behavior's mailbox.
 
     Attributes:
-        orders: the types of messages for `decided`.
+        orders: the message types that `decided` handles.
     """
 
     orders = frozenset(_KINDS)
@@ -96,7 +96,7 @@ class Bidder:
         self._offer = offer
         self._open: OrderedDict[JobKey, OpenBid] = OrderedDict()
         self._taken: OrderedDict[JobKey, int] = OrderedDict()  # the number of the award
-        self._engagements: dict[JobKey, ActiveContract] = {}  # those of them that have not ended
+        self._engagements: dict[JobKey, ActiveContract] = {}  # the awarded jobs that have not ended
         self._awards = 0
         self._held = 0
         self._reoffers = Subcontractor(host, spec, self._decide, self._keep)
@@ -109,16 +109,16 @@ class Bidder:
     # -- calls -----------------------------------------------------------------------------------------------------
 
     def called(self, inbound: Inbound) -> None:
-        """Calls for proposals have come."""
+        """Answers the calls for proposals in a frame."""
         frame = inbound.frame
         if inbound.foreign or not inbound.reply or frame.source == self._host.name:
             if inbound.foreign:
                 answer(self._host, inbound, 0, SchemaMismatch("calls for proposals come in frames: use delegate()"))
             return
         bus = self._host.port.bus
-        bus.hold()  # others on this node bid in this turn, too
+        bus.hold()  # batch the bids of all agents on this node
         source, epoch, number = frame.source, frame.epoch, frame.sequence
-        queue, at_us = self.queue(), bus.clock_us()  # of all of the frame's: nothing is awarded or done meanwhile
+        queue, at_us = self.queue(), bus.clock_us()  # constant while this frame is handled
         for index, call in enumerate(inbound.read(call_of)):
             key = (source, epoch, number + index)
             if key not in self._open and key not in self._taken:
@@ -126,7 +126,7 @@ class Bidder:
         self._forget(inbound.received_s)
 
     def _forget(self, now: float) -> None:
-        """Lets go of open bids that have expired, and of the oldest where there are too many."""
+        """Drops expired bids, and the oldest bids if there are too many."""
         waiting = self._open
         while len(waiting) > 1 and (
             len(waiting) > OPEN or self._held > HELD or next(iter(waiting.values())).expires_s < now
@@ -134,7 +134,7 @@ class Bidder:
             self._held -= len(waiting.popitem(last=False)[1].job)
 
     def _taken_back(self, key: JobKey) -> OpenBid | None:
-        """The open bid for that job, which is open no longer."""
+        """Removes and returns the open bid for a job."""
         known = self._open.pop(key, None)
         if known is not None:
             self._held -= len(known.job)
@@ -170,7 +170,7 @@ class Bidder:
         host.port.bus.shared(JobRecords).decisions.note(host.log, key, host.name, what, names, values)
 
     def _decide(self, payload: bytes, terms: Terms, queue: float | None = None) -> Decision:
-        """The agent's present answer to a job."""
+        """Returns the agent's current decision about a job."""
         host, spec = self._host, self._spec
         if not host.running:
             return Decision(refusal=Busy(f"agent {host.name!r} is not running now"))
@@ -186,7 +186,7 @@ class Bidder:
         return sum(engagement.contract.cost for engagement in busy) / self._spec.concurrency if busy else 0.0
 
     def _under_way(self) -> list[ActiveContract]:
-        """The jobs that it does, or will do, itself."""
+        """Returns the unfinished jobs that this agent does itself."""
         if not self._engagements:
             return []
         self._engagements = {key: each for key, each in self._engagements.items() if not each.ended}
@@ -195,7 +195,7 @@ class Bidder:
     # -- decisions -------------------------------------------------------------------------------------------------
 
     def closed(self, inbound: Inbound) -> None:
-        """Jobs are over. Of a bid that waits for a decision that is the rejection."""
+        """Handles notices that bidding has closed. Such a notice rejects a bid that is still open."""
         frame = inbound.frame
         source, epoch = frame.source, frame.epoch
         for call, price in inbound.read(rejection_of):
@@ -203,11 +203,11 @@ class Bidder:
             if known is None or price is None:
                 continue
             value = known.terms.value
-            if value is None or price <= value:  # else it is no price of this job
+            if value is None or price <= value:  # a price above the job's value is invalid
                 self._learn(known, won=False, price=price)
 
     def decided(self, inbound: Inbound, index: int) -> bool:
-        """An award or a cancellation has come. Returns whether it was of a call that this one knows."""
+        """Handles an award or a cancellation. Returns whether this bidder knows the call."""
         frame = inbound.frame
         try:
             word = _KINDS[frame.type].FromString(frame.payloads[index])
@@ -223,28 +223,27 @@ class Bidder:
         return key in self._taken
 
     def refuse(self, inbound: Inbound, index: int) -> None:
-        """Refuses an award that no bidder of this agent knows."""
+        """Refuses an award that none of this agent's bidders knows."""
         if inbound.frame.type == AWARD:
             answer(self._host, inbound, index, Refused("it has no open bid: it has expired, or was lost"))
 
     def _awarded(self, inbound: Inbound, index: int, key: JobKey, award: Award, known: OpenBid | None) -> bool:
         frame = inbound.frame
         number = frame.sequence + index
-        # Step 1: is there an open bid? The same award may come again, and is under way then. Another one is refused.
+        # Step 1: find the open bid. A repeated award is ignored, and a different award for the same job is refused.
         if known is None:
             taken = self._taken.get(key)
             if taken is not None and taken != number:
                 answer(self._host, inbound, index, Refused("this job was awarded to it before"))
             return taken is not None
-        # Step 2: does the award keep to the bid?
+        # Step 2: check the award against the bid.
         if wrong := invalid("the price", award.price) or invalid("the payment", award.payment):
             answer(self._host, inbound, index, wrong)
             return True
         if award.payment < known.bid:
             answer(self._host, inbound, index, Refused(f"it bid {known.bid:g}, and would be paid {award.payment:g}"))
             return True
-        # Step 3: the contract, and the job as a request for the mailbox. The award answers the bid, so the result
-        # answers the award.
+        # Step 3: create the contract, and turn the job into a request whose reply answers the award.
         contract = Contract(
             job=job_id(key),
             buyer=frame.source,
@@ -281,9 +280,9 @@ class Bidder:
         order.opened = inbound.opened
         until_s = inbound.received_s + deadlines[0] / 1000 if deadlines else known.expires_s
         won = WonJob(key, order, engagement, known.cost, known.weight, until_s)
-        # Step 4: do it here, unless other awards since the bid have made this agent busy. Then the job costs more than
-        # it bid for, and another agent may do it for less.
-        in_parts = frame.asking is not None and frame.asking.window  # which can't be passed on
+        # Step 4: do the job here, unless other awards since the bid have made this agent busy. In that case the job
+        # costs more than was bid, and another agent may do it for less.
+        in_parts = frame.asking is not None and frame.asking.window  # a streaming job cannot be subcontracted
         if in_parts or self._awards == known.awards or not self._busy():
             self._keep(won)
         else:
@@ -292,7 +291,7 @@ class Bidder:
         return True
 
     def _busy(self) -> bool:
-        """Whether it does, or is to do, as many jobs as it can at once."""
+        """Whether the accepted jobs already use all of the behavior's `concurrency`."""
         return len(self._under_way()) + len(self._reoffers.tasks) >= self._spec.concurrency
 
     def _keep(self, won: WonJob) -> None:

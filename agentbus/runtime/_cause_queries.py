@@ -1,7 +1,7 @@
-"""What is said on ``{realm}.why`` about causes, in JSON. Pure.
+"""The JSON queries with which ``agentbus why`` traces the causes of a message, and a node's replies to them.
 
-A question is an object with a brace at its beginning, which no job's id has. A node answers with a message for each
-`Sent`, and with an `End` after the last.
+Queries are sent to ``{realm}.why``. They start with a brace, which distinguishes them from job ids on the same subject.
+A node replies with one message for each `Sent` record, followed by an `End`.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from ..messaging._cause_history import CauseHistory, Sent, SentAnswer, SentMessa
 from ..transports._interface import Transport
 
 BATCH = 16
-"""Messages that are told, or steps of a search, in one turn: about a millisecond."""
+"""The number of records or search steps in one loop iteration. They take about a millisecond."""
 WAITING = 64
-"""Questions that may wait; more are not answered."""
+"""The number of queries that may wait. Further queries are ignored."""
 PAUSE_S = 0.01
-"""How long it waits while the connection is full."""
+"""Seconds to wait while the connection is congested."""
 
 
 class CauseResponder:
-    """One node's.
+    """Answers cause queries in small batches, so that a long search does not block the node's event loop.
 
     Args:
-        node: its name.
-        transport: where answers go.
-        causes: what the node has sent lately.
+        node: the node's name.
+        transport: sends the replies.
+        causes: the messages that the node has sent recently.
     """
 
     def __init__(self, node: str, transport: Transport, causes: CauseHistory) -> None:
@@ -43,7 +43,7 @@ class CauseResponder:
         self._next: asyncio.Handle | None = None
 
     def answer(self, question: bytes, reply: str) -> None:
-        """Begins to answer; what is no question is ignored."""
+        """Queues a query. Invalid queries are ignored."""
         if len(self._waiting) >= WAITING:
             return
         self._waiting.append(self._telling(question, reply))
@@ -51,7 +51,7 @@ class CauseResponder:
             self._next = asyncio.get_running_loop().call_soon(self._turn)
 
     def close(self) -> None:
-        """Ends all answers."""
+        """Abandons all open queries."""
         self._waiting.clear()
         if self._next is not None:
             self._next.cancel()
@@ -65,7 +65,7 @@ class CauseResponder:
             return
         telling = self._waiting[0]
         steps = 0
-        with suppress(AgentBusError):  # best effort: no link
+        with suppress(AgentBusError):  # the connection is lost, and replies are best effort
             for _ in islice(telling, BATCH):
                 steps += 1
         if steps < BATCH:
@@ -88,16 +88,16 @@ class CauseResponder:
 
 
 MOST_ASKED = 2000
-"""Requests that one question names."""
+"""The largest number of requests in one query."""
 _LATEST_US = 1 << 57
-"""Times are before."""
+"""The upper limit of valid timestamps, in microseconds."""
 
 
 class End(NamedTuple):
-    """The end of a node's answer.
+    """Marks the end of a node's reply.
 
     Attributes:
-        told: messages and answers that it has told of.
+        told: the number of records that the node has sent.
     """
 
     told: int
@@ -108,12 +108,12 @@ _FIELDS = {kind: get_type_hints(kind) for kind in (SentMessage, SentAnswer, End)
 
 
 def question_about(message_id: str) -> bytes:
-    """Asks for a message, for what it has caused, and for the chain that began with it."""
+    """Builds a query for a message, its effects, and the chain that it started."""
     return json.dumps({"about": message_id}).encode()
 
 
 def questions_for_answers(requests: Iterable[str]) -> list[bytes]:
-    """Asks for the answers to requests, given by their ids; `MOST_ASKED` at a time."""
+    """Builds queries for the replies to the requests with these ids, with at most `MOST_ASKED` ids in each."""
     places = sorted({place_of(request) for request in requests} - {(-1, -1)})
     questions: list[bytes] = []
     for start in range(0, len(places), MOST_ASKED):
@@ -125,7 +125,7 @@ def questions_for_answers(requests: Iterable[str]) -> list[bytes]:
 
 
 def found(causes: CauseHistory, question: bytes) -> Iterator[Sent | None] | None:
-    """What a node has to tell; None if that is no question about causes."""
+    """Returns the records that match a query, or None if it is not a valid query."""
     asked = _object(question)
     about, answers = asked.get("about"), asked.get("answers")
     if isinstance(about, str) and about:
@@ -145,12 +145,14 @@ def _are_numbers(value: object) -> bool:
 
 
 def written(node: str, told: Told) -> bytes:
-    """As a node tells it."""
+    """Encodes one record of a node's reply."""
     return json.dumps({"node": node, **told._asdict()}).encode()
 
 
 def read(body: bytes) -> tuple[str, Told] | None:
-    """The node, and what it tells; None for anything else: others may speak on the subject."""
+    """Decodes a record and the name of its node. Returns None for anything else, because anyone may publish on the
+    subject.
+    """
     value = _object(body)
     kind = SentMessage if "cause" in value else SentAnswer if "answers" in value else End
     if any(type(value.get(name)) is not wanted for name, wanted in _FIELDS[kind].items()):

@@ -1,7 +1,8 @@
-"""The context that each message begins with: that of the node's start, without changes by other messages.
+"""Isolates context variables between messages. Each handler starts with the values from the start of the node.
 
-A task handles one message after the other for as long as none of them leaves its context changed; then another task
-goes on. Copies of a context share one mutable `decimal` context, so that is a copy of its own in each task.
+Creating a task for each message would be slow. So one task handles message after message until a handler changes a
+context variable, and then a new task takes over. Copies of a context share one mutable `decimal` context, so each task
+gets its own copy of that.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ DECIMAL = "decimal_context"
 
 
 class CleanContexts:
-    """Of one node; made when it is started.
+    """Captures the context variables when a node starts, and provides copies of them for tasks.
 
     Args:
-        bus: the node's: see `Bus.shared`.
+        bus: unused, but required by `Bus.shared`.
 
     Attributes:
-        counts: whether the program has chosen a precision, say, for `decimal`.
+        counts: whether the program has changed the `decimal` settings, such as the precision.
     """
 
     __slots__ = ("_base", "_decimal", "counts")
@@ -48,7 +49,7 @@ class CleanContexts:
         return context
 
     def unchanged(self, context: Context, start: Context) -> bool:
-        """Whether the context that this runs in is as it was when its task began; `start` is a copy of it then."""
+        """Whether the current task's `context` still equals `start`, the copy that was made when the task started."""
         try:
             if context != start:
                 return False
@@ -58,6 +59,6 @@ class CleanContexts:
 
 
 def _settings(context: Any) -> tuple[object, ...]:
-    """All that a `decimal` context holds."""
+    """Returns all settings of a `decimal` context."""
     settings: tuple[object, ...] = context.__reduce__()[1]
     return settings

@@ -1,9 +1,9 @@
-"""How any NATS client finds an agent: NATS's service protocol (ADR-32). Pure.
+"""Service discovery messages in the NATS service protocol (ADR-32), with which any NATS client can find agents. No I/O.
 
-Every agent is a micro service: it answers ``$SRV.PING``, ``$SRV.INFO`` and ``$SRV.STATS``, with or without its name
-and id behind them, in the standard JSON. Each `@rpc` is an endpoint with its real subject; the types are in the
-endpoint's metadata. ``$SRV`` spans realms, so the realm is in the metadata of the service. The metadata also has the
-version of agentbus, as ``framework_version``; versions before 0.2.0 announce none.
+Every agent is a NATS micro service. It answers ``$SRV.PING``, ``$SRV.INFO`` and ``$SRV.STATS``, optionally followed by
+its name and id, in the standard JSON format. Each `@rpc` is an endpoint with its real subject, and the endpoint's
+metadata names the types. ``$SRV`` spans all realms, so the service's metadata names the realm. It also contains the
+agentbus version as ``framework_version``, which versions before 0.2.0 do not send.
 
 Reference: nats-architecture-and-design, ADR-32 (Service API).
 """
@@ -28,13 +28,13 @@ TYPE = "io.nats.micro.v1.{verb}_response"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentInfo:
-    """What an agent tells of itself to whoever asks.
+    """The description of an agent that service discovery reports.
 
     Attributes:
-        id: unique among all lives of all agents: ``node.name.epoch`` in one token.
-        started: when, RFC 3339.
-        source: a digest of the agent's code; empty if it is not known.
-        policies: how those that bid do so now, ``hybrid 0.3`` say, by the behavior's name.
+        id: the node, name and epoch as one token, which is unique for each run of each agent.
+        started: the start time, in RFC 3339 format.
+        source: a digest of the agent's code, or an empty string if the code is not known.
+        policies: the current bidding policy of each behavior, such as ``hybrid 0.3``.
     """
 
     name: str
@@ -51,12 +51,14 @@ class AgentInfo:
 
 
 def subjects() -> tuple[str, ...]:
-    """What a node listens to for its agents: six subjects."""
+    """Returns the six discovery subjects to which a node subscribes."""
     return tuple(subject for verb in VERBS for subject in (f"{PREFIX}.{verb}", f"{PREFIX}.{verb}.>"))
 
 
 def asked(subject: str) -> tuple[str, str, str] | None:
-    """Verb, name and id that a subject asks for, empty for any; None when it is not of the protocol."""
+    """Parses a discovery subject into verb, name and id. An empty string matches any agent. Returns None for other
+    subjects.
+    """
     tokens = subject.split(".")
     if not 2 <= len(tokens) <= 4 or tokens[0] != PREFIX or tokens[1] not in VERBS:
         return None
@@ -65,7 +67,7 @@ def asked(subject: str) -> tuple[str, str, str] | None:
 
 
 def describe(spec: OnSpec) -> str:
-    """What an `@on` hears, in a line."""
+    """Describes in one line which events an `@on` receives."""
     parts = [full_name(spec.type)]
     if spec.topic != ">":
         parts.append(f"topic {spec.topic or 'none'}")
@@ -77,8 +79,11 @@ def describe(spec: OnSpec) -> str:
 
 
 def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int = 0) -> bytes:
-    """The answer to one of the `VERBS`. `count`: how many agents of the node answer the same question, so that who asks
-    knows what is missing; 0 if it was for this agent."""
+    """Builds the reply to one of the `VERBS`.
+
+    `count` is the number of agents on this node that answer the same query, so that the client can detect missing
+    replies. It is 0 for a query that names this agent.
+    """
     body: dict[str, Any] = {
         "name": info.name,
         "id": info.id,

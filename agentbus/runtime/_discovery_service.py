@@ -1,5 +1,8 @@
-"""What a node tells of its agents: on ``$SRV`` who they are, on ``{realm}.why`` what they decided about a job and what
-caused their messages, and to its own contexts the peers it knows."""
+"""Answers queries about a node's agents.
+
+On ``$SRV`` it describes the agents. On ``{realm}.why`` it reports their bidding decisions and the causes of their
+messages. It is also the node's default view of its peers.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +28,22 @@ from ._cause_queries import CauseResponder
 from ._discovery_protocol import AgentInfo, asked, response, subjects
 
 AT_ONCE = 8
-"""Answers in one turn: they take about 1 ms."""
+"""The number of discovery replies in one loop iteration. They take about 1 ms."""
 MAX_QUESTIONS = 64
-"""Questions that may be open; further ones are not answered, as if they had been lost."""
+"""The number of queries that may be open. Further queries are not completed, as if they had been lost."""
 
 Answer = Callable[[str, int], None]
-"""Answers for the agent of that name; the number is that of all agents that answer."""
+"""Sends the reply of the named agent. The number is the count of all agents that reply."""
 
 
 class DiscoveryResponder:
-    """One node's. Open questions take turns.
+    """Answers discovery queries for all agents of a node without blocking the event loop.
+
+    A node may host thousands of agents, so only a few reply in each loop iteration. Open queries are served
+    round-robin.
 
     Args:
-        transport: answers wait while it is congested, so that none is lost.
+        transport: replies wait while it is congested, so that none is lost.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -46,7 +52,7 @@ class DiscoveryResponder:
         self._task: asyncio.Task[None] | None = None
 
     def ask(self, names: Sequence[str], answer: Answer) -> None:
-        """Has `answer` called for each name: for the first few at once."""
+        """Calls `answer` for each name. The first few calls are made immediately."""
         for name in names[:AT_ONCE]:
             answer(name, len(names))
         if len(names) <= AT_ONCE or len(self._open) >= MAX_QUESTIONS:
@@ -56,13 +62,13 @@ class DiscoveryResponder:
             self._task = asyncio.get_running_loop().create_task(self._go_on(), name="answers to $SRV")
 
     def close(self) -> None:
-        """Leaves all questions."""
+        """Abandons all open queries."""
         self._open.clear()
         if self._task is not None:
             self._task.cancel()
 
     async def _go_on(self) -> None:
-        with suppress(AgentBusError):  # no link: who has asked sees that answers are missing
+        with suppress(AgentBusError):  # the connection is lost; the client can detect the missing replies
             while self._open:
                 await asyncio.sleep(0)
                 await self._transport.writable()
@@ -76,11 +82,11 @@ class DiscoveryResponder:
 
 
 class DiscoveryService:
-    """One node's. As a `PeerView` it knows what it knows without asking anybody: the node's own running agents.
+    """Subscribes to the discovery subjects of one node. As a `PeerView`, it lists only the node's own running agents.
 
     Args:
-        node, realm, epoch: whose.
-        cells: its agents, by name; read when asked.
+        node, realm, epoch: identify the node.
+        cells: a live mapping of the node's agents, by name.
     """
 
     def __init__(self, node: str, realm: str, epoch: int, cells: Mapping[str, AgentRunner]) -> None:
@@ -99,7 +105,11 @@ class DiscoveryService:
         self._started = datetime.fromtimestamp((epoch >> EPOCH_CHANCE_BITS) / 1000, UTC).isoformat()
 
     def open(self, transport: Transport, decisions: DecisionHistory, *, inboxes_only: bool = False) -> None:
-        """Begins to answer; if so told, only into inboxes of the realm: whoever asks unsigned may name any subject."""
+        """Starts answering queries.
+
+        With `inboxes_only`, replies go only to inboxes of the realm, because an unsigned query can name any reply
+        subject.
+        """
         self._transport = transport
         self._roll_call = DiscoveryResponder(transport)
         self._inboxes_only = inboxes_only
@@ -108,12 +118,12 @@ class DiscoveryService:
         self._subscriptions = [why, *(transport.subscribe(subject, self._answer) for subject in subjects())]
 
     def explain(self, causes: CauseHistory) -> None:
-        """Also tells what caused the node's messages. Call it after `open`."""
+        """Also answers queries about the causes of the node's messages. Call it after `open`."""
         if self._transport is not None:
             self._explainer = CauseResponder(self._node, self._transport, causes)
 
     def close(self) -> None:
-        """Ends answering; a second call does nothing."""
+        """Stops answering queries. A second call does nothing."""
         if self._explainer is not None:
             self._explainer.close()
         if self._roll_call is not None:
@@ -123,7 +133,7 @@ class DiscoveryService:
         self._subscriptions = []
 
     def changed(self, name: str) -> None:
-        """Called when an agent has begun to run, or runs no more."""
+        """Called when an agent starts or stops running."""
         cell = self._cells.get(name)
         if cell is not None and cell.running:
             self._living[name] = self._peer(cell)
@@ -132,7 +142,7 @@ class DiscoveryService:
         self._alive = None
 
     def alive(self) -> Sequence[Peer]:
-        """This node's running agents, by name; the same tuple until one of them changes."""
+        """Returns this node's running agents, sorted by name. The tuple is reused until an agent changes."""
         if self._alive is None:
             self._alive = tuple(self._living[name] for name in sorted(self._living))
         return self._alive
@@ -149,7 +159,7 @@ class DiscoveryService:
         )
 
     def info(self, cell: AgentRunner) -> AgentInfo:
-        """What an agent tells of itself."""
+        """Returns the description of an agent."""
         return AgentInfo(
             name=cell.name,
             id=f"{self._node}-{cell.name}-{self._epoch:x}",
@@ -180,26 +190,28 @@ class DiscoveryService:
             self._roll_call.ask([name for name, cell in self._cells.items() if not cell.ended], answer)
 
     def _tell(self, verb: str, identity: str, reply: str, name: str, count: int) -> None:
-        """Answers for one agent. `count`: how many agents answer the same question; 0 if it is for this one."""
+        """Sends the reply of one agent. For `count`, see `response`."""
         cell = self._cells.get(name)
         if cell is None or cell.ended or self._transport is None:
             return
         info = self.info(cell)
         if identity in ("", info.id):
-            with suppress(AgentBusError):  # best effort: no link, or more behaviors than a message holds
+            with suppress(AgentBusError):  # the connection is lost, or the reply is too large
                 self._transport.send(reply, response(verb, info, cell.statistics(), count))
 
     def _may_answer(self, reply: str) -> bool:
         return bool(reply) and (not self._inboxes_only or Subjects(self._realm).is_inbox(reply))
 
     def _tell_why(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        """A message for each decision: what a node knows of a job with a thousand bidders may not fit into one."""
+        """Answers a ``why`` query. Each decision is sent separately, because a job with many bidders may not fit into
+        one message.
+        """
         if not self._may_answer(reply) or self._transport is None or self._decisions is None:
             return
         if body[:1] == b"{":
             if self._explainer is not None:
                 self._explainer.answer(body, reply)
             return
-        with suppress(AgentBusError):  # best effort: no link
+        with suppress(AgentBusError):  # the connection is lost, and replies are best effort
             for entry in self._decisions.of(body.decode("utf-8", "replace")):
                 self._transport.send(reply, written(self._node, entry))

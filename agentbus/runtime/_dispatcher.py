@@ -1,6 +1,6 @@
-"""The input of one agent: its subscriptions, its durable consumers, and the worker that gets each message.
+"""Creates the subscriptions and durable consumers of one agent, and passes each message to the right worker.
 
-Subscriptions end by draining: messages that the broker had already assigned to this agent still arrive, and are
+Subscriptions end by draining, so messages that the broker has already assigned to the agent still arrive and are
 answered.
 """
 
@@ -35,18 +35,18 @@ from ._shared_subscriptions import Cancel
 PACE: str = Pace.DESCRIPTOR.full_name
 DESCRIBE: str = DescribeTypes.DESCRIPTOR.full_name
 UNKNOWN = Rate(per_s=100.0, burst=100)
-"""How many "no such behavior" answers one sender gets, on nodes with `Limits`."""
+"""The rate limit for "no such behavior" replies to one sender, on nodes with `Limits`."""
 
 
 class Dispatcher:
     """The subscriptions of one agent.
 
     Args:
-        host: the agent's side; its workers are there when `begin` is called.
-        realm: the node's side.
+        host: the agent. Its workers must exist when `begin` is called.
+        realm: the node that hosts the agent.
 
     Attributes:
-        unhandled: messages sent to this agent by name that it has no behavior for.
+        unhandled: the number of messages sent to this agent by name for which it has no behavior.
     """
 
     __slots__ = (
@@ -65,19 +65,20 @@ class Dispatcher:
     def __init__(self, host: AgentView, realm: NodeView) -> None:
         self._host = host
         self._realm = realm
-        # Tuples, since empty ones take no memory. An agent of ten thousand has two subscriptions and nothing else.
+        # Empty tuples take no memory. That matters on a node with ten thousand agents, most of which need only two
+        # subscriptions.
         self._subscriptions: tuple[Subscription, ...] = ()
         self._cancels: tuple[Cancel, ...] = ()
         self._bidders: tuple[Bidder, ...] = ()
         self._consumptions: tuple[Consumption, ...] = ()
-        self._answering: dict[str, BehaviorWorker] | None = None  # by the type of request; made for the first one
+        self._answering: dict[str, BehaviorWorker] | None = None  # by request type, built on first use
         limits = host.port.bus.limits
         self._unknown = Buckets(UNKNOWN, limits.senders) if limits is not None else None
         self._probe: ReplicaProbe | None = None
         self.unhandled = 0
 
     async def begin(self) -> None:
-        """Begins to hear. Raises `StorageFailed`, `NotConnected` when a durable consumer can't be had."""
+        """Subscribes. Raises `StorageFailed` or `NotConnected` if a durable consumer cannot be created."""
         host, routes, subjects = self._host, self._realm.routes, self._realm.subjects
         bus = host.port.bus
         for behavior in (*host.behaviors.rpc, *host.behaviors.on):
@@ -104,8 +105,10 @@ class Dispatcher:
                     self._cancels += (routes.queue(subject, name, spec.queue, offer),)
 
     def _shared(self) -> Iterator[tuple[str, str, Listener]]:
-        """What it hears together with other agents of its node: the subject, the type, and who takes it. Nothing of
-        this is kept, because an agent has more of these than of all others."""
+        """Yields the subject, type and listener of each subscription that is shared with the node's other agents.
+
+        They are computed again instead of stored, because they are an agent's most numerous subscriptions.
+        """
         host, subjects = self._host, self._realm.subjects
         for spec in host.behaviors.rpc:
             name = full_name(spec.type)
@@ -117,14 +120,14 @@ class Dispatcher:
                     yield subject, name, offer
 
     async def _consume(self, spec: OnSpec) -> None:
-        """Begins to hear durable events."""
+        """Starts consuming durable events."""
         worker = self._host.worker_of(spec)
         assert isinstance(worker, DurableWorker)
         begun = await DurableConsumer(self._host.port.bus, self._realm, spec, self._topic(spec), worker).begin()
         self._consumptions += tuple(begun)
 
     def _bid(self, worker: BehaviorWorker, spec: PolicySpec, name: str) -> None:
-        """Begins to hear calls for proposals."""
+        """Subscribes to calls for proposals."""
         routes, subjects = self._realm.routes, self._realm.subjects
         bidder = Bidder(self._host, spec, worker.offer)
         self._bidders += (bidder,)
@@ -136,7 +139,7 @@ class Dispatcher:
             self._cancels += (partial(routes.leave, subject, hear),)
 
     def end(self) -> None:
-        """Ends all interest; a second call does nothing."""
+        """Ends all subscriptions. A second call does nothing."""
         for consumption in self._consumptions:
             consumption.stop()
         for subscription in self._subscriptions:
@@ -161,7 +164,7 @@ class Dispatcher:
         one of its bids."""
         host = self._host
         kind = inbound.frame.type
-        # First the types of agentbus itself, for which an agent needs no behavior.
+        # Internal message types come first. An agent needs no behavior for them.
         if self._bidders and kind in self._bidders[0].orders:
             self._decided(inbound)
             return
@@ -202,7 +205,7 @@ class Dispatcher:
         return self._answering.get(kind)
 
     def _describe(self, inbound: Inbound) -> None:
-        """Describes message types: those that are asked for, or all that this agent hears and answers."""
+        """Replies with the descriptors of the requested message types, or of all types that this agent uses."""
         behaviors = self._host.behaviors
         own = [
             *(spec.type for spec in behaviors.on),
@@ -218,14 +221,14 @@ class Dispatcher:
                 answer(self._host, inbound, index, described(asked.types, own))
 
     def _decided(self, inbound: Inbound) -> None:
-        """Passes awards and cancellations to the bidders that know the call. An award that none knows is refused."""
+        """Passes awards and cancellations to the bidder that knows the call. Unknown awards are refused."""
         for index in range(len(inbound.frame.payloads)):
             if not any(bidder.decided(inbound, index) for bidder in self._bidders):
                 self._bidders[0].refuse(inbound, index)
 
 
 def _admitted(worker: BehaviorWorker, called: Listener) -> Listener:
-    """Hears calls for proposals that their sender may make."""
+    """Wraps a listener for calls for proposals in the sender's rate limit."""
 
     def hear(inbound: Inbound) -> None:
         admitted = worker.admit(inbound)

@@ -1,7 +1,7 @@
-"""Tells whoever starts a program that other programs host other agents of the same names.
+"""Detects outdated copies of an agent that are still running.
 
-Agents of one name share their requests, which is how one scales out. So does a forgotten older program, and
-its agent is of other code.
+Agents with the same name share their requests, which is how a service scales out. But a forgotten older program, or a
+notebook cell that was run twice, then answers some requests with different code.
 """
 
 from __future__ import annotations
@@ -26,12 +26,15 @@ if TYPE_CHECKING:
 
 
 _classes: WeakValueDictionary[tuple[str, str], type[Agent]] = WeakValueDictionary()
-"""By module and name, the last class of this process that was hosted."""
+"""The most recently hosted agent class of this process, by module and name."""
 
 
 def left_behind(nodes: Iterable[Node], node: Node, name: str, agent: Agent) -> str:
-    """The one of `nodes` that hosts an earlier version of the agent, empty for none. Many nodes of a program may host
-    agents of one name: meant are those of a class that was defined again, or of one session in which one types."""
+    """Returns the name of a node in `nodes` that hosts an earlier version of the agent, or an empty string.
+
+    Several nodes of one program may host agents with the same name on purpose. So an agent counts only if its class has
+    been redefined, or was defined in an interactive session.
+    """
     new = type(agent)
     key = (new.__module__, new.__qualname__)
     last, _classes[key] = _classes.get(key, new), new
@@ -52,12 +55,14 @@ def left_behind(nodes: Iterable[Node], node: Node, name: str, agent: Agent) -> s
 ANSWER_S = 2.0
 """Seconds in which other nodes must answer."""
 MAX_NAMES = 32
-"""A program with more agents is no first program, and asks for none of them."""
+"""The check is skipped for programs with more agents. It is meant for a beginner's small programs."""
 
 
 async def warn_of_duplicates(node: Node) -> None:
-    """Logs the other nodes that host agents of the same names and of other code. With identities, the broker does not
-    let nodes ask."""
+    """Logs other nodes that host an agent with the same name but different code.
+
+    Nodes with signed frames skip the check, because the broker does not allow them to send discovery queries.
+    """
     names = list(node.cells)
     if len(names) > MAX_NAMES or node.bus.guard is not None:
         return
@@ -69,15 +74,15 @@ async def warn_of_duplicates(node: Node) -> None:
             name, told = answer["name"], answer["metadata"]
             other, realm, source = told["node"], told["realm"], told.get("source")
         except (ValueError, KeyError, TypeError):
-            return  # a service of another framework, or nobody
+            return  # not a reply from an agentbus agent
         if other == node.name or realm != node.subjects.realm or (name, other) in known:
             return
         known.add((name, other))
         if (cell := node.cells.get(name)) is None or (source and source == cell.source):
             return
         node.log.warning(
-            "another node hosts an agent of this name with other code, and gets a part of its requests: end the older "
-            "program, or give one of the agents another name",
+            "another node hosts an agent of this name with other code, and receives some of its requests. Stop the "
+            "older program, or give one of the agents another name",
             agent=name,
             other_node=other,
         )
@@ -85,7 +90,7 @@ async def warn_of_duplicates(node: Node) -> None:
     inbox = f"{node.subjects.realm}.in.{node.name}-names.1"
     subscription = node.transport.subscribe(inbox, hear)
     try:
-        with suppress(AgentBusError):  # the connection is lost again: nobody can be asked
+        with suppress(AgentBusError):  # the connection is lost, so the check is skipped
             for name in names:
                 node.transport.send(f"$SRV.PING.{name}", b"", inbox)
             await asyncio.sleep(ANSWER_S)

@@ -1,6 +1,7 @@
-"""The input of one durable `@on`: the events of its consumer, and dead letters that an operator returns to it.
+"""Feeds a durable `@on` with the events of its consumer, and with dead letters that an operator has sent back.
 
-An event that cannot be verified yet is tried again later. One that never can be becomes a dead letter, with the reason.
+An event that cannot be verified yet is retried later. An event that can never be verified becomes a dead letter,
+together with the reason.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ OPERATOR = "operator"
 
 
 class ReturnedJob(JobView):
-    """An event that was given back, in place of the message that brought it."""
+    """A dead letter that was sent back. It presents the original event in place of the message that carried it."""
 
     __slots__ = ("_body", "_headers", "_subject")
 
@@ -48,15 +49,7 @@ class ReturnedJob(JobView):
 
 
 class DurableConsumer:
-    """Feeds one worker.
-
-    Args:
-        bus: the node's.
-        realm: the node's side.
-        spec: the behavior.
-        topic: the pattern of topics.
-        worker: handles the events.
-    """
+    """Consumes, decodes and verifies the durable events that match `topic`, and passes them to one worker."""
 
     __slots__ = ("_bus", "_name", "_realm", "_spec", "_topic", "_type", "_worker")
 
@@ -71,7 +64,7 @@ class DurableConsumer:
         self._name = f"{durable}--{type_token(self._type)}"
 
     async def begin(self) -> list[Consumption]:
-        """Begins to consume. Raises `StorageFailed`, `NotConnected`."""
+        """Starts consuming. Raises `StorageFailed` or `NotConnected`."""
         streams, subjects, consume = self._realm.streams, self._realm.subjects, self._bus.transport.consume
         await streams.ensure()
         self._worker.begin(self._name, AttemptStore(self._bus, streams.seen, self._name, streams.ensure_seen))
@@ -110,7 +103,7 @@ class DurableConsumer:
             self._claim(self._name, inbound, self._worker.offer)
 
     def _decoded(self, job: Job, type_name: str) -> Inbound | None:
-        """The event; None when it was put off or given up."""
+        """Decodes an event. Returns None if the event was postponed or dead-lettered."""
         try:
             return self._bus.reading.decode_stored(job, type_name)
         except NotYetTrusted as error:
@@ -120,7 +113,7 @@ class DurableConsumer:
         return None
 
     def _claim(self, consumer: str, inbound: Inbound, then: Callable[[Inbound], None]) -> None:
-        """Passes on the events that were not handled before, as far as signatures show."""
+        """Passes an event to `then`, unless its signature shows that it is a replay."""
         job, guard = inbound.job, self._bus.guard
         assert job is not None
         if inbound.opened is None or guard is None:
@@ -132,7 +125,7 @@ class DurableConsumer:
     def _claimed(
         self, inbound: Inbound, then: Callable[[Inbound], None], job: Job, error: AgentBusError | None
     ) -> None:
-        """The guard has decided about a delivery. `job`: to be settled in its place."""
+        """Acts on the guard's decision about a delivery. `job` replaces the original job for acknowledgement."""
         inbound.job = job
         if error is None:
             then(inbound)
@@ -154,7 +147,7 @@ class DurableConsumer:
         opened = inbound.opened
         if self._bus.guard is not None and (opened is None or opened.role != OPERATOR):
             who = inbound.frame.source or "a foreign client"
-            self._worker.give_up_unread(job, Unauthorized(f"{who} is no operator, and may not give events back"))
+            self._worker.give_up_unread(job, Unauthorized(f"{who} is not an operator, and may not retry dead letters"))
             return
         self._claim(f"{self._name}--returned", inbound, self._unwrap)
 

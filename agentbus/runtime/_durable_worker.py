@@ -1,21 +1,17 @@
-"""The worker of a durable `@on`: at least once, acknowledged after the handler returns.
+"""The worker of a durable `@on`. It handles each event at least once, and acknowledges it after the handler returns.
 
-What happens to a delivery::
+* If the handler raises, the event is retried later, or becomes a dead letter after the last attempt.
+* If the handler is cancelled, the event is retried at once, because a stop or restart is not the event's fault.
+* If the event cannot be parsed, it becomes a dead letter at once.
+* If the handler raises `Superseded`, nothing is done, because another member has taken over the event.
 
-    the handler returns       the event is acknowledged
-    the handler raises        it is tried again later, or becomes a dead letter after the last attempt
-    the handler is cancelled  it is tried again at once: a stop or a restart is not the event's fault
-    it can't be read          it becomes a dead letter at once
-    it raises `Superseded`    nothing: another member has got the event meanwhile, and settles it
-
-`messaging._retry_policy` decides what counts as an attempt, and when there is no further one. A process that
-dies settles
+`messaging._retry_policy` decides what counts as an attempt and when to give up. A process that dies acknowledges
 nothing, so its events are delivered again. While an event waits or is handled here, the worker reports progress to the
-stream, so that no other member gets it.
+stream, so that no other member receives it.
 
-By default nothing is stored about a first attempt, which saves a write for nearly every event. The number of the
-delivery then shows the next process that there was one. From the second delivery on, an attempt is stored before its
-handler begins. If the handler kills the process, the next process still knows of it.
+By default a first attempt is not stored, which saves a write for nearly every event. The delivery count shows the next
+process that there was one. From the second delivery on, an attempt is stored before its handler starts. So the attempt
+counts even if the handler kills the process.
 """
 
 from __future__ import annotations
@@ -52,25 +48,25 @@ from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
 
 MAX_IN_FLIGHT = 256
-"""Jobs a worker holds at most, waiting or running, when its mailbox allows more."""
+"""The largest number of waiting or running events in a worker, even if its mailbox is larger."""
 TRANSFER_S = 5.0
-"""Seconds within which a dead letter must have been stored; that of a large event may take longer."""
+"""The time limit in seconds for storing a dead letter. Large events get more time."""
 SETTLED = 16384
-"""Events that are remembered after they were settled, at least; at most twice as many."""
+"""The number of settled events that are remembered. Up to twice as many may be stored."""
 EXCUSE_S = 1.0
-"""Seconds for noting that a handler was cut off."""
+"""The time limit in seconds for recording that a handler was cancelled."""
 
 
 _FIRST = Attempts(begun=1, charged=1)
-"""The first attempt by default: nothing is noted of it unless it fails."""
+"""A first attempt, which by default is stored only if it fails."""
 
 
 class Superseded(Exception):
-    """Raised by a handler whose event another member handles now: this process had stood still."""
+    """Raised by a handler whose event another member has taken over while this process was paused."""
 
 
 class DurableWorker(BehaviorWorker):
-    """Runs a durable `@on`, once `begin` has said which consumer feeds it."""
+    """Runs a durable `@on`. `begin` must be called before the first event is offered."""
 
     __slots__ = (
         "_attempts",
@@ -98,15 +94,15 @@ class DurableWorker(BehaviorWorker):
         self._settled_before: set[Hashable] = set()
         self._watching = False
         self._reported_s = 0.0  # the last report of progress
-        self._notes: set[asyncio.Task[None]] = set()  # return events whose handlers were cut off
+        self._notes: set[asyncio.Task[None]] = set()  # the tasks that return events of cancelled handlers
 
     def begin(self, consumer: str, attempts: AttemptStore) -> None:
-        """Jobs will come from that consumer."""
+        """Sets the consumer that feeds this worker, and the store for its attempts."""
         self._consumer, self._attempts = consumer, attempts
 
     @property
     def max_in_flight(self) -> int:
-        """Jobs to pull at most."""
+        """The largest number of events to fetch."""
         return min(MAX_IN_FLIGHT, self.spec.mailbox)
 
     def offer(self, inbound: Inbound) -> None:
@@ -130,10 +126,10 @@ class DurableWorker(BehaviorWorker):
     def refuse_unsigned(self, inbound: Inbound) -> None:
         job = _job(inbound)
         self._held.pop(identity_of(job), None)
-        self.give_up_unread(job, Unauthorized(f"{self.host.name}.{self.spec.name} takes only what is signed"))
+        self.give_up_unread(job, Unauthorized(f"{self.host.name}.{self.spec.name} accepts only signed messages"))
 
     def expire(self) -> None:
-        """Reports progress for all events that this worker holds; called by the node's deadlines."""
+        """Reports progress for all events that this worker holds. The node's deadline queue calls it."""
         self._watching = False
         self._let_go(self.host.port.bus.loop.time())
         for job in self._held.values():
@@ -148,8 +144,9 @@ class DurableWorker(BehaviorWorker):
         bus.deadlines.add(self, self._reported_s + self.on_spec.ack_wait_s / 3)
 
     def _let_go(self, now: float) -> None:
-        """Forgets the events that waited here while this process stood still for so long that others may have got them.
-        The stream delivers those again that nobody has settled."""
+        """Drops waiting events after this process was paused for so long that other members may have received them. The
+        stream redelivers those that nobody has settled.
+        """
         lapsed_s = now - self.on_spec.ack_wait_s
         if self._reported_s >= lapsed_s:
             return
@@ -171,10 +168,10 @@ class DurableWorker(BehaviorWorker):
         clean = context.copy()
         start = now = time()
         while host.running:
-            if self._reported_s < now - self.on_spec.ack_wait_s:  # as in `_let_go`, without a call for each event
+            if self._reported_s < now - self.on_spec.ack_wait_s:  # inlines the check of `_let_go` for speed
                 self._let_go(now)
             if not mailbox.size:
-                await asyncio.sleep(0)  # the stream's next event is often there by then, and needs no new task
+                await asyncio.sleep(0)  # the next event often arrives by then, which saves a new task
                 if not (mailbox.size and host.running):
                     return
                 now = time()
@@ -194,7 +191,7 @@ class DurableWorker(BehaviorWorker):
                 start = now = time()
 
     async def _handle(self, inbound: Inbound, job: Job, known: Hashable) -> None:
-        """Handles an event and settles it. `known`: its identity."""
+        """Handles an event and settles it. `known` is the event's identity."""
         if inbound.frame.type == LARGE_TYPE:
             whole = await self._whole(inbound, job)
             if whole is None:
@@ -205,7 +202,7 @@ class DurableWorker(BehaviorWorker):
         except SchemaMismatch as error:
             await self._give_up(job, error, 0)
             return
-        # The attempt is counted before its handler begins: see the module's text.
+        # The attempt is counted before its handler starts. The module docstring explains why.
         attempts: Attempts | None = _FIRST
         attempt = self._first
         if job.attempt > 1 or self.on_spec.exact:
@@ -235,9 +232,11 @@ class DurableWorker(BehaviorWorker):
             self.counters.handled += 1
 
     async def _whole(self, inbound: Inbound, job: Job) -> Inbound | None:
-        """An event that is larger than the broker takes, with its content; None if the job was settled."""
+        """Fetches the content of an event that exceeds the broker's size limit. Returns None if the job was settled
+        instead.
+        """
         arrivals = self.host.port.bus.arrivals
-        assert arrivals is not None  # else it was refused
+        assert arrivals is not None  # otherwise the event would have been refused
         try:
             return await arrivals.stored(inbound, full_name(self.spec.type))
         except (ContentFailed, SchemaMismatch, PayloadTooLarge) as error:
@@ -261,7 +260,7 @@ class DurableWorker(BehaviorWorker):
         return self.host.port.bus.clock_us() / 1e6
 
     async def _next_attempt(self, job: Job) -> Attempts | None:
-        """The attempt that begins now, noted for the next process; None: the job was settled."""
+        """Stores and returns the attempt that starts now. Returns None if the job was settled instead."""
         before: Attempts | None = None
         try:
             before = await self._log.of(job, self.on_spec.max_deliver)
@@ -271,7 +270,9 @@ class DurableWorker(BehaviorWorker):
         except AgentBusError as error:
             # Without the entry the attempt would not count, and a handler that kills its process would run for ever.
             self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
-            self.host.failed(self.spec.name, StorageFailed(f"an attempt was put off, as it can't be noted: {error}"))
+            self.host.failed(
+                self.spec.name, StorageFailed(f"an attempt was postponed because it cannot be recorded: {error}")
+            )
             return None
         except asyncio.CancelledError:
             # A restart came before the handler began. The new entry may be stored already, so the old one replaces it.
@@ -280,15 +281,15 @@ class DurableWorker(BehaviorWorker):
             else:
                 self._retry(job, 0.0)
             raise
-        # If the last attempt had come to an end, it would have settled the event.
+        # The last attempt never finished, because otherwise it would have settled the event.
         if self._patience.spent(before):
-            text = f"attempt {before.begun} did not come to an end: its process died, or was cut off"
+            text = f"attempt {before.begun} did not finish because its process died or was disconnected"
             await self._give_up(job, HandlerFailed(text, error_type="Lost"), before.begun)
             return None
         return attempts
 
     def _cut_off(self, job: Job, attempts: Attempts) -> None:
-        """The handler was cancelled, by a stop or a restart: that is no failure of the event."""
+        """Returns an event whose handler was cancelled by a stop or restart. This does not count as a failure."""
         # A first attempt is not stored, and `exact` charges every attempt.
         if job.attempt > 1 and not self.on_spec.exact:
             self._excuse(job, attempts.excused())
@@ -299,7 +300,7 @@ class DurableWorker(BehaviorWorker):
         return self._notes
 
     def _excuse(self, job: Job, attempts: Attempts) -> None:
-        """Notes that the attempt does not count, if that is soon done, and returns the event."""
+        """Tries briefly to record that the attempt does not count, and then returns the event to the stream."""
 
         async def note() -> None:
             try:
@@ -315,19 +316,19 @@ class DurableWorker(BehaviorWorker):
         task.add_done_callback(self._notes.discard)
 
     async def _failed(self, job: Job, error: Exception, attempts: Attempts) -> None:
-        """The handler raised: the event is tried again, later, or kept with the dead letters."""
+        """Retries an event whose handler raised, or stores it as a dead letter."""
         if isinstance(error, AgentBusError):
             self.counters.refused += 1
         else:
             self.counters.failed += 1
         now_s = self._now_s()
-        if attempts is _FIRST:  # which has no time
+        if attempts is _FIRST:  # `_FIRST` has no timestamp
             attempts = Attempts().next(now_s)
         known = self._patience.after(attempts, error, now_s)
         if known is None:
             await self._give_up(job, error, attempts.begun)
         else:
-            # Nothing is stored yet about a first attempt; about a later one, that it is charged.
+            # A first attempt is not stored yet. A later attempt is already stored as charged.
             try:
                 if known != attempts or (job.attempt == 1 and not self.on_spec.exact):
                     with suppress(AgentBusError):  # then this attempt is forgotten
@@ -337,7 +338,7 @@ class DurableWorker(BehaviorWorker):
         self.failed(error)
 
     def put_off(self, job: Job, error: Unauthorized) -> None:
-        """Tries an event again later that cannot be verified now. This is not an attempt."""
+        """Postpones an event that cannot be verified yet. This does not count as an attempt."""
         self.aside(self._put_off(job, error))
 
     async def _put_off(self, job: Job, error: Unauthorized) -> None:
@@ -346,7 +347,7 @@ class DurableWorker(BehaviorWorker):
             if not known.patient(now_s):
                 await self._give_up(job, error, known.begun)
                 return
-            if not known.first_s:  # from now on there is an end to waiting
+            if not known.first_s:  # start the clock that limits the waiting
                 await self._log.save(job, replace(known, first_s=now_s))
         self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
 
@@ -355,19 +356,21 @@ class DurableWorker(BehaviorWorker):
         job.retry(delay_s)
 
     def _settle(self, known: Hashable) -> None:
-        """Remembers that the event is over: its acknowledgement may be lost with a link or a broker."""
+        """Remembers that an event is settled, because its acknowledgement may be lost with the connection or the
+        broker.
+        """
         if len(self._settled) >= SETTLED:
             self._settled_before, self._settled = self._settled, set()
         self._settled.add(known)
 
     def lost(self, count: int) -> None:
-        """The log's limits have dropped events before they came here."""
+        """Counts events that the stream dropped because of its limits before they were delivered."""
         self.counters.lost += count
 
     # -- dead letters ----------------------------------------------------------------------------------------------
 
     def give_up_unread(self, job: Job, error: Exception) -> None:
-        """Stores an event as a dead letter that can't be read, and so never comes to a handler."""
+        """Stores an unreadable event as a dead letter, without calling the handler."""
         self.counters.received += 1
         if isinstance(error, Unauthorized):
             self.counters.refused += 1
@@ -376,7 +379,7 @@ class DurableWorker(BehaviorWorker):
         self.aside(self._give_up(job, error, 0))
 
     def aside(self, work: Coroutine[Any, Any, None]) -> None:
-        """Does something beside the handlers, as one of this worker's tasks."""
+        """Runs a coroutine as one of this worker's tasks, alongside the handlers."""
         self.keep(self.host.port.bus.loop.create_task(work, name=f"{self.spec.name}: unread"))
 
     async def _give_up(self, job: Job, error: Exception, begun: int) -> None:

@@ -21,10 +21,10 @@ from ._mailbox import part
 from ._task_errors import failure_of
 
 LOOK = 16
-"""Messages of a frame after which the clock is looked at."""
+"""The number of messages between two checks of the clock."""
 
 _NOTHING: Iterator[bytes] = iter(())
-"""What is left of no frame."""
+"""An empty iterator, used while no frame is being handled."""
 
 _references: Callable[[object], int] = getattr(sys, "getrefcount", lambda _: sys.maxsize)
 
@@ -35,21 +35,21 @@ def _alone() -> int:
 
 
 ALONE = _alone()
-"""What Python counts for an object of one local variable: 2, and 1 from Python 3.14 on."""
+"""The reference count of an object that only one local variable holds. It is 2, or 1 from Python 3.14 on."""
 
 
 class EventWorker(BehaviorWorker):
-    """Runs an `@on`. A failed event is lost, counted.
+    """Runs an `@on` behavior. An event whose handler fails is counted and lost.
 
-    `mailbox.size` counts the messages of the frame in hand until `_settle`, which subtracts those that have begun. To
-    do so for each message would take a twentieth of its time.
+    `mailbox.size` includes the messages of the current frame until `_settle` subtracts those that have started.
+    Updating it for each message would add 5% to the cost of an event.
     """
 
     __slots__ = ("_dropped_at_stop", "_left", "_unsettled")
 
     def __init__(self, host: AgentView, spec: OnSpec | RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
-        self._left = _NOTHING  # of the frame in hand: those that have not begun
+        self._left = _NOTHING  # the messages of the current frame that have not started
         self._unsettled = 0  # how many there were at the last `_settle`
         self._dropped_at_stop: int | None = None  # None unless the agent is stopping
 
@@ -90,7 +90,7 @@ class EventWorker(BehaviorWorker):
         loop, mailbox = self.host.port.bus.loop, self.mailbox
         start, clean = loop.time(), context.copy()
         while mailbox.waiting and self.host.running and not mailbox.halted:
-            # A whole frame at once is faster. Single messages are taken if several tasks share a frame, or if the
+            # Taking a whole frame is faster. Messages are taken singly if several tasks share a frame, or if the
             # mailbox must be able to drop the rest of it.
             if self.spec.concurrency == 1 and self.spec.overflow != "drop_oldest":
                 inbound, first = mailbox.take_frame()
@@ -123,8 +123,9 @@ class EventWorker(BehaviorWorker):
         context: contextvars.Context,
         clean: contextvars.Context,
     ) -> None:
-        """Handles the messages `left` of a frame, the next of which is at `first`. Leaves the rest when the host stops,
-        or when a message has changed the context."""
+        """Handles the remaining messages of a frame, starting at index `first`. Returns early if the agent stops or a
+        handler changes the context variables.
+        """
         host, counters, mailbox = self.host, self.counters, self.mailbox
         time = host.port.bus.loop.time
         parse = self.spec.type.FromString if inbound.foreign != "json" else None
@@ -142,13 +143,13 @@ class EventWorker(BehaviorWorker):
                     missed += 1
                     continue
                 try:
-                    # A context for each message takes a sixth of an event's time. One that nobody has kept, as
-                    # its references tell, serves the next message of the frame, too.
+                    # Creating a `Context` is a sixth of the cost of an event. It is reused for the next message if its
+                    # reference count shows that the handler has not kept it.
                     if ctx is None or _references(ctx) > ALONE:
                         ctx = Context(host, inbound, index)
                     else:
                         ctx._index = index  # pyright: ignore[reportPrivateUsage]
-                    handler = self.handler  # called as a method, it would be looked for among those of the class first
+                    handler = self.handler  # a method call would search the class first, which is slower
                     await handler(message, ctx)
                 except BaseException as raised:
                     missed += 1
@@ -161,9 +162,9 @@ class EventWorker(BehaviorWorker):
                     else:
                         counters.failed += 1
                     self.failed(error)
-                    if not host.running:  # supervision restarts the agent, or has given it up
+                    if not host.running:  # supervision is restarting or stopping the agent
                         return
-                try:  # as `CleanContexts.unchanged`, without a call for each message
+                try:  # inlines `CleanContexts.unchanged` for speed
                     if context != clean or mailbox.halted:
                         return
                 except Exception:  # a value that can't be compared

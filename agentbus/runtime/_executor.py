@@ -1,10 +1,11 @@
-"""Functions of `Context.work`: computations and blocking calls, outside the event loop.
+"""Runs the functions of `Context.work` outside the event loop, in threads or processes.
 
-Each agent has places for them, one unless its `work_limit` says otherwise. A function keeps its place until it has
-really ended, also when nobody waits for it any more, and when its agent is restarted. A function in a thread can't be
-interrupted; one in a process ends with its caller.
+Each agent has `work_limit` slots. A function holds its slot until it has really ended, even if its caller was cancelled
+or its agent was restarted. A function in a thread cannot be interrupted, but a function in a process ends with its
+caller.
 
-The threads are daemons and the processes end with this one, so neither delays the end of the program.
+Threads are reused, because starting one blocks the event loop for longer than most short functions take. The threads
+are daemons and the processes end with this process, so neither delays the exit of the program.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ from ._worker_process_main import Result, result_of
 
 
 class ExecutorRegistry:
-    """The workplaces of one node's agents. They outlast an agent that is removed, as its functions may.
+    """The executors of one node's agents. An executor outlives a removed agent, because its functions may still run.
 
     Args:
-        bus: the node's: see `Bus.shared`.
+        bus: the node's bus. See `Bus.shared`.
 
     Attributes:
-        by_agent: the workplaces of the agents that have used `Context.work`.
+        by_agent: the executors of the agents that have used `Context.work`.
     """
 
     def __init__(self, bus: Any) -> None:
@@ -46,7 +47,7 @@ class ExecutorRegistry:
         self.by_agent: dict[str, Executor] = {}
 
     def of(self, agent: str) -> Executor:
-        """The workplace of the agent of that name."""
+        """Returns the executor of the named agent, and creates it on first use."""
         found = self.by_agent.get(agent)
         if found is None:
             found = self.by_agent[agent] = Executor(agent, self._bus.loop)
@@ -58,21 +59,23 @@ class ExecutorRegistry:
         return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
 
     def close(self, agent: str) -> None:
-        """Ends what that agent keeps without need, if it has ever computed."""
+        """Ends the idle worker processes of the named agent."""
         if agent in self.by_agent:
             self.by_agent[agent].close()
 
 
 MAX_IDLE_THREADS = 16
-"""Threads that wait for work, at most. All are daemons: they do not delay the end of the program."""
+"""The largest number of idle threads that are kept for reuse."""
 
 _Jobs: TypeAlias = SimpleQueue[tuple[str, Callable[[], None]]]
 _idle: deque[_Jobs] = deque()
-os.register_at_fork(after_in_child=_idle.clear)  # threads stay in the parent
+os.register_at_fork(after_in_child=_idle.clear)  # a forked child has no such threads
 
 
 def in_thread(name: str, job: Callable[[], None]) -> None:
-    """Runs `job`, which must not raise, in a thread of that name. Raises `RuntimeError` if there can be no more."""
+    """Runs `job`, which must not raise, in a thread with the given name. Raises `RuntimeError` if no thread can be
+    started.
+    """
     try:
         jobs = _idle.pop()
     except IndexError:
@@ -86,7 +89,7 @@ def _serve(jobs: _Jobs) -> None:
     while True:
         thread.name, job = jobs.get()
         job()
-        del job  # and all that it refers to
+        del job  # release everything that the job refers to
         if len(_idle) >= MAX_IDLE_THREADS:
             return
         thread.name = "agentbus: idle"
@@ -97,7 +100,12 @@ TURN_S = 0.001
 
 
 class SwitchInterval:
-    """Within it, turns are short. After the last of its users, they are as the program had them."""
+    """A context manager that shortens the GIL switch interval while a function of `Context.work` runs in a thread.
+
+    The event loop releases the GIL at each system call, and a computing thread then holds it for 5 ms. With 1 ms, other
+    agents reply in less than half the time. The computation slows down only while other threads want the GIL. The
+    program's own interval is restored when the last user leaves.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -117,7 +125,7 @@ class SwitchInterval:
                 return
             self._users -= 1
             ours = isclose(sys.getswitchinterval(), min(self._before_s, TURN_S), rel_tol=0.01)
-            if self._users == 0 and ours:  # else the program has set others meanwhile
+            if self._users == 0 and ours:  # otherwise the program has set its own interval meanwhile
                 sys.setswitchinterval(self._before_s)
 
     def after_fork(self) -> None:
@@ -129,19 +137,19 @@ class SwitchInterval:
 
 
 SHORT_SWITCH_INTERVAL = SwitchInterval()
-"""Of this process."""
+"""The one instance for this process."""
 os.register_at_fork(after_in_child=SHORT_SWITCH_INTERVAL.after_fork)
 
 
 ANSWER_S = 0.05
-"""How long before its deadline a request hears that there was no place, at most: else it would hear nothing."""
+"""The most seconds before its deadline at which a request stops waiting for a slot, so that `Busy` arrives in time."""
 
 
 class WorkSlots:
-    """Places for functions, given in the order of asking.
+    """A first-in, first-out semaphore whose limit is passed with each call.
 
     Attributes:
-        taken: the functions that run.
+        taken: the number of slots in use.
     """
 
     def __init__(self) -> None:
@@ -149,7 +157,7 @@ class WorkSlots:
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     async def take(self, limit: int) -> None:
-        """Waits for a place; `limit`: how many there are."""
+        """Waits until fewer than `limit` slots are in use, and takes one."""
         if self.taken < limit and not self._waiting:
             self.taken += 1
             return
@@ -159,14 +167,14 @@ class WorkSlots:
             await turn
         except asyncio.CancelledError:
             if turn.cancelled():
-                with suppress(ValueError):  # a place that became free has passed it over
+                with suppress(ValueError):  # `free` has already removed it
                     self._waiting.remove(turn)
-            else:  # the place came at the same time
+            else:  # the slot was granted at the moment of cancellation
                 self.free()
             raise
 
     def free(self) -> None:
-        """Gives a place back, to the one that has waited longest."""
+        """Releases a slot to the caller that has waited longest."""
         while self._waiting:
             turn = self._waiting.popleft()
             if not turn.done():
@@ -177,12 +185,12 @@ class WorkSlots:
 
 @dataclass(slots=True)
 class RunningCall:
-    """A function that runs now.
+    """A function that is running.
 
     Attributes:
         name: the function's name.
         owner: the message whose handler called it, if any.
-        ended: is done when the function has really ended.
+        ended: completes when the function has really ended.
         abandoned: whether its caller was cancelled.
     """
 
@@ -193,7 +201,7 @@ class RunningCall:
 
 
 class Executor:
-    """Where the functions of one agent run.
+    """Runs the functions of one agent, and holds its idle worker processes for reuse.
 
     Args:
         agent: the agent's name.
@@ -212,7 +220,7 @@ class Executor:
 
     @property
     def taken(self) -> int:
-        """The functions that run."""
+        """The number of running functions."""
         return self._places.taken
 
     async def work(
@@ -226,7 +234,7 @@ class Executor:
         deadline_s: float | None,
         owner: Handled | None = None,
     ) -> Any:
-        """Runs a function; returns and raises what it does. For the arguments see `Context.work`."""
+        """Runs a function, and returns its result or raises its exception. See `Context.work` for the arguments."""
         name = _checked(function, takes_s)
         most = _checked_limit(limit, self._agent)
         wait_s = None if deadline_s is None else deadline_s - min(ANSWER_S, max(0.0, deadline_s) / 10)
@@ -235,7 +243,7 @@ class Executor:
                 await self._places.take(most)
         except TimeoutError:
             raise Busy(
-                f"{self._agent!r} runs as many functions of ctx.work as it may ({most}), and none ended before the "
+                f"{self._agent!r} has reached its limit of functions in ctx.work ({most}), and none ended before the "
                 f"deadline of this request: set its `work_limit`, or give the request more time"
             ) from None
         ended: asyncio.Future[Result] = self._loop.create_future()
@@ -253,7 +261,7 @@ class Executor:
             try:
                 raise error
             finally:
-                del error  # else it and its traceback, which knows this frame, keep each other alive
+                del error  # breaks the reference cycle through the traceback
         return value
 
     def _begin(
@@ -266,7 +274,9 @@ class Executor:
         process: bool,
         takes_s: float,
     ) -> Callable[[], None]:
-        """Begins a function, whose result `ended` gets. The returned function interrupts it, if it can be."""
+        """Starts a function whose result goes to `ended`. Returns a function that interrupts it, where that is
+        possible.
+        """
         if getattr(self._loop, "computes_inline", False):
             result = copy_context().run(_inline, name, function, args, process)
             timer = self._loop.call_later(takes_s, _settle, ended, result)
@@ -303,11 +313,11 @@ class Executor:
 
         try:
             in_thread(f"{self._agent}: {name}", compute)
-        except RuntimeError as error:  # no more threads
+        except RuntimeError as error:  # the system cannot start another thread
             _settle(ended, (None, error))
 
     def close(self) -> None:
-        """Ends the idle processes. Functions that run go on."""
+        """Ends the idle processes. Running functions continue."""
         while self._idle:
             self._idle.pop().let_go()
 
@@ -344,11 +354,11 @@ def _cut_short(ended: asyncio.Future[Result], timer: asyncio.TimerHandle) -> Non
 
 
 def _nothing() -> None:
-    """A function in a thread can't be interrupted."""
+    """Does nothing, because a function in a thread cannot be interrupted."""
 
 
 def _checked(function: object, takes_s: object) -> str:
-    """The function's name. Raises `TypeError` for what can't run outside the event loop."""
+    """Returns the function's name. Raises `TypeError` if it cannot run outside the event loop."""
     inner = function
     while isinstance(inner, partial):
         inner = inner.func
@@ -369,8 +379,6 @@ def _checked(function: object, takes_s: object) -> str:
 
 def _checked_limit(limit: object, agent: str) -> int:
     if not isinstance(limit, int) or isinstance(limit, bool) or limit < 1:
-        text = (
-            f"agent {agent!r}: work_limit={limit!r}: use a whole number from 1, of functions that ctx.work runs at once"
-        )
+        text = f"agent {agent!r}: work_limit={limit!r}: use a whole number from 1"
         raise DefinitionError(text)
     return limit

@@ -1,4 +1,4 @@
-"""A node's reports on failures of its agents: logged, counted and published, each kind at most once a second."""
+"""Logs, counts and publishes the failures and message losses of a node, each kind at most once a second."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ if TYPE_CHECKING:
 
 
 class FailureReporter:
-    """One node's.
+    """Reports the problems of one node, with rate limits so that a flood of failures does not flood the log.
 
     Args:
-        node: its name.
-        log: its logger.
-        publish: tells the realm of a failure; best effort.
+        node: the node's name.
+        log: the node's logger.
+        publish: publishes a failure event to the realm, on a best-effort basis.
 
     Attributes:
-        coalesced_messages: messages that came to a queue group several in one frame.
+        coalesced_messages: the number of messages that reached a queue group in frames of several messages.
     """
 
     def __init__(self, node: str, log: FilteringBoundLogger, publish: Callable[[AgentFailed], None]) -> None:
@@ -40,8 +40,8 @@ class FailureReporter:
         self.coalesced_messages = 0
 
     def behavior_failed(self, agent: str, behavior: str, error: Exception, decision: str) -> None:
-        """A behavior raised. An error of agentbus's own is logged only, at level info."""
-        decided = decision in ("restart", "stop", "escalate")  # which supervision's intensity limits
+        """Reports that a behavior raised. An `AgentBusError` is only logged, at level info."""
+        decided = decision in ("restart", "stop", "escalate")  # supervision already limits the rate of these
         count = self._reports.due((f"failed: {type(error).__name__}", agent, behavior), always=decided)
         if not count:
             return
@@ -64,7 +64,7 @@ class FailureReporter:
         )
 
     def messages_dropped(self, agent: str, behavior: str, count: int, why: str) -> None:
-        """Messages were given up without being handled."""
+        """Logs that messages were dropped without being handled."""
         self._count_loss(
             ("dropped", agent, behavior), count, "messages dropped", agent=agent, behavior=behavior, why=why
         )
@@ -92,17 +92,17 @@ class FailureReporter:
         self._count_loss((event, agent, behavior), 1, event, **values)
 
     def unheard(self, agent: str, count: int) -> None:
-        """Messages were sent to an agent that is not there."""
+        """Logs that messages were sent to an agent that does not exist."""
         self._count_loss(
             ("unheard", agent, ""),
             count,
-            "messages lost: nobody hears what is sent to this name",
+            "messages lost: no agent has this name",
             to=agent,
-            remedy="send to an agent that runs (`agentbus ps`); a node without agents hears only answers",
+            remedy="send to a running agent (see `agentbus ps`); a node without agents receives only replies",
         )
 
     def lost(self, subject: str, count: int, error: AgentBusError) -> None:
-        """Messages came that are larger than the broker takes, and could not be had whole."""
+        """Logs that messages above the broker's size limit could not be fetched."""
         self._count_loss(("lost", subject, ""), count, "large messages lost", subject=subject, error=said(error))
 
     def _count_loss(self, key: Key, count: int, event: str, **values: object) -> None:
@@ -129,22 +129,22 @@ class FailureReporter:
                 warn(count=total)
 
     def stood_still(self, seconds: float) -> None:
-        """The event loop did nothing else for so long, while requests waited."""
+        """Logs that the event loop was blocked while requests were waiting."""
         if self._reports.due(("stood still", "", "")):
             self._log.warning(
                 "the event loop stood still: no agent of this node could answer",
                 seconds=round(seconds, 1),
-                remedy="compute in `await ctx.work(function)`; or was the process paused?",
+                remedy="move computations to `await ctx.work(function)`, or check whether the process was paused",
             )
 
     def malformed(self, subject: str, error: AgentBusError) -> None:
-        """Bytes came that are not of the protocol."""
+        """Logs that a message could not be decoded."""
         count = self._reports.due(("malformed", "", ""))
         if count:
             self._log.warning("malformed message dropped", subject=subject, error=str(error), count=count)
 
     def coalesced(self, subject: str, count: int) -> None:
-        """A queue group got several messages in one frame; told once a subject."""
+        """Logs, once for each subject, that a queue group received several messages in one frame."""
         self.coalesced_messages += count
         if self._reports.once(("coalesced", subject, "")):
             self._log.warning(

@@ -1,12 +1,12 @@
-"""A mailbox whose senders take turns: fair queueing, and the longest queue loses when it is full. Pure.
+"""A mailbox with fair queueing, so that one sender cannot starve the others. No I/O.
 
-A single sender can use the whole mailbox. Beside a sender with many messages, another one waits for one of them, or for
-`QUANTUM` messages of one frame, not for all. When the mailbox is full, the sender with the most messages loses some.
-The messages of one sender keep their order.
+A single sender can use the whole mailbox. Several senders are served round-robin, one message or `QUANTUM` messages of
+a frame at a time. When the mailbox is full, messages are dropped from the sender with the longest queue. The messages
+of one sender stay in order.
 
-Reference: J. Nagle, On packet switches with infinite storage (RFC 970, 1985): round robin; B. Suter, T. V. Lakshman,
-D. Stiliadis and A. Choudhury, Design considerations for supporting TCP with per-flow queueing (INFOCOM 1998): longest
-queue drop.
+References: J. Nagle, On packet switches with infinite storage (RFC 970, 1985), for round robin. B. Suter, T. V.
+Lakshman, D. Stiliadis and A. Choudhury, Design considerations for supporting TCP with per-flow queueing (INFOCOM 1998),
+for longest queue drop.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ from ..messaging._inbound_message import Inbound
 from ._mailbox import Mailbox, Rejected, part
 
 QUANTUM = 16
-"""Messages of one frame that are taken in one turn while others wait."""
+"""The number of messages taken from one frame at a time while other senders wait."""
 LINES = 1024
-"""Senders that have a turn of their own; all beyond share one."""
+"""The number of senders that get their own queue. All further senders share one queue."""
 
 
 class _SenderQueue:
-    """The queue of one sender: its frames, each with the place of its first waiting message; the number of messages;
-    the bytes of the frames."""
+    """The waiting frames of one sender, each with the index of its first waiting message.
+
+    `size` is the number of messages, and `weight` is the size of the frames in bytes.
+    """
 
     __slots__ = ("frames", "size", "weight")
 
@@ -41,7 +43,7 @@ class _SenderQueue:
         self.weight += inbound.weight
 
     def take(self, count: int) -> tuple[Inbound, int, int]:
-        """At most `count` messages of the oldest frame: the frame, the place of the first, and how many."""
+        """Takes up to `count` messages of the oldest frame. Returns the frame, the first index and the number taken."""
         inbound, index = self.frames.popleft()
         taken = min(count, len(inbound.frame.payloads) - index)
         if index + taken < len(inbound.frame.payloads):
@@ -56,7 +58,7 @@ class _SenderQueue:
         return inbound, range(index, index + taken)
 
     def drop_newest(self, count: int) -> Rejected:
-        """At most `count` messages of the newest frame."""
+        """Drops up to `count` messages of the newest frame."""
         inbound, index = self.frames.pop()
         stop = len(inbound.frame.payloads)
         start = max(index, stop - count)
@@ -70,13 +72,13 @@ class _SenderQueue:
 
 
 class FairMailbox(Mailbox):
-    """At most `limit` messages of `room` bytes, of all senders in turn. See `Mailbox`."""
+    """A `Mailbox` that serves its senders round-robin."""
 
     __slots__ = ("_lines",)
 
     def __init__(self, limit: int, room: int = MAILBOX_BYTES) -> None:
         super().__init__(limit, room)
-        self._lines: OrderedDict[Principal, _SenderQueue] = OrderedDict()  # in the order of their turns
+        self._lines: OrderedDict[Principal, _SenderQueue] = OrderedDict()  # in round-robin order
 
     def put(self, inbound: Inbound) -> bool:
         size, weight = self.size + len(inbound.frame.payloads), self.weight + inbound.weight
@@ -87,8 +89,7 @@ class FairMailbox(Mailbox):
         return True
 
     def put_some(self, inbound: Inbound, *, drop_oldest: bool) -> list[Rejected]:
-        """Takes a frame in. If there is too little room, it drops the newest or oldest messages of the longest
-        queue."""
+        """Adds a frame. If the mailbox overflows, drops the newest or oldest messages of the longest queue."""
         self._line(inbound).put(inbound)
         self.size += len(inbound.frame.payloads)
         self.weight += inbound.weight
@@ -100,7 +101,7 @@ class FairMailbox(Mailbox):
             heaviest = max(self._lines, key=lambda sender: self._lines[sender].weight)
             frame, _ = self._lines[heaviest].frames[0 if drop_oldest else -1]
             if frame.weight == self.weight:
-                break  # it waits alone
+                break  # an oversized frame may wait if it is the only one
             rejected.append(self._drop(heaviest, len(frame.frame.payloads), drop_oldest=drop_oldest))
         return rejected
 
@@ -151,7 +152,8 @@ class FairMailbox(Mailbox):
         sender: Principal = inbound.principal
         line = self._lines.get(sender)
         if line is None:
-            if len(self._lines) >= LINES or None in self._lines:  # the shared turn until it is over: order holds
+            # Use the shared queue until it is empty, to keep the order.
+            if len(self._lines) >= LINES or None in self._lines:
                 sender = None
                 line = self._lines.get(sender)
             if line is None:
@@ -170,7 +172,7 @@ class FairMailbox(Mailbox):
         return taken
 
     def _longest(self) -> tuple[Principal, _SenderQueue, int]:
-        """The longest line, the last of several, and by how much it leads, at least 1."""
+        """Returns the longest queue (the last one in a tie) with its sender, and its lead over the next, at least 1."""
         longest: Principal = None
         most = second = 0
         for sender, line in self._lines.items():

@@ -1,4 +1,4 @@
-"""The interface of a node's identity: a Protocol, which `agentbus.security.Identity` fulfils."""
+"""The protocol that a node requires of its identity. `agentbus.security.Identity` implements it."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from ..transports._interface import FrameGuard, Transport
 
 
 class NodeIdentity(Protocol):
-    """The identity of a node, and its connection."""
+    """The identity of a node, which also provides the node's connection."""
 
     @property
     def node(self) -> str:
-        """The node's name, which is not its own to choose."""
+        """The node's name, which the enrolment determines."""
         ...
 
     @property
     def realm(self) -> str:
-        """The realm it is enrolled in."""
+        """The realm in which the identity is enrolled."""
         ...
 
     @property
     def hears_all(self) -> bool:
-        """Whether it may hear what all agents are asked."""
+        """Whether the identity may subscribe to requests that are sent to all agents."""
         ...
 
     @property
@@ -40,20 +40,22 @@ class NodeIdentity(Protocol):
         ...
 
     def connection(self, url: str | None) -> Transport:
-        """A transport that connects as this identity, by the realm's URLs unless one is given."""
+        """Returns a transport that connects as this identity, to `url` or else to the realm's servers."""
         ...
 
     def begin(self, speaker: Speaker) -> None:
-        """The node is up: begins to keep the identity valid. `speaker`: by which to ask for it."""
+        """Called when the node has started. Starts renewing the identity, with requests sent through `speaker`."""
         ...
 
     async def end(self) -> None:
-        """The node stops."""
+        """Called when the node stops."""
         ...
 
 
 def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) -> tuple[str, str | None]:
-    """A node's realm and name: its identity's, if it has one. Raises `ConfigurationError` when it is given others."""
+    """Returns a node's realm and name, taken from its identity if it has one. Raises `ConfigurationError` if the
+    arguments contradict the identity.
+    """
     if identity is None:
         return realm or "default", name
     if isinstance(identity, str | PathLike):
@@ -64,5 +66,5 @@ def whose(identity: NodeIdentity | None, realm: str | None, name: str | None) ->
         )
     if realm not in (None, identity.realm) or name not in (None, identity.node):
         who = f"node {identity.node!r} of realm {identity.realm!r}"
-        raise ConfigurationError(f"this identity is that of {who}: leave realm= and name= away")
+        raise ConfigurationError(f"this identity belongs to {who}. Omit realm= and name=.")
     return identity.realm, identity.node

@@ -1,9 +1,9 @@
-"""Decides when the key of an `@rpc(key=...)` passes to the next request. `key_turns` keeps the waiting requests.
+"""Decides when the key of an `@rpc(key=...)` passes to the next request, within a node or across the realm.
 
-A key belongs to a request until its handler has ended, and until the threads that the handler has left behind have
-ended too. With ``key_scope="realm"`` the node also needs the key's lock. One task for each key in use acquires the
-lock and admits the requests one by one. So a request that waits for another node counts as queued: it takes none of the
-behavior's `concurrency`, and its handler's time has not started.
+`_keyed_queue` holds the waiting requests. A request holds its key until its handler has ended, and until any threads
+that the handler left behind have ended too. With ``key_scope="realm"`` the node also needs the key's lock. One task for
+each key in use acquires the lock and admits the requests one by one. So a request that waits for another node counts as
+queued. It uses none of the behavior's `concurrency`, and its handler's timeout has not started.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class NodeKeys:
         )
 
     def _crowded(self, inbound: Inbound, index: int) -> None:
-        why = f"{self._worker.spec.mailbox} requests wait for others of their key"
+        why = f"{self._worker.spec.mailbox} requests are already waiting for their key"
         self._worker.reject(inbound, range(index, index + 1), why)
 
     async def prepare(self) -> None:

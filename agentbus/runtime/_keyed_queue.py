@@ -1,13 +1,13 @@
-"""One request at a time for each key, and many keys at once. Pure.
+"""A queue that runs one request at a time for each key, and different keys concurrently. No I/O.
 
-A request whose key is being handled waits in the line of that key. The lines have as much room as the mailbox, so a
-sender that fills them leaves the mailbox to others.
+A request whose key is in use moves from the mailbox to the queue (or line) of that key. These lines together have the
+same capacity as the mailbox, so a sender that fills them leaves the mailbox free for others.
 
-Invariants: of one key at most one request is under way, in the order of arrival; a key is forgotten when its line is
-empty, unless it is reserved.
+Invariants: the requests of a key run one at a time, in arrival order. A key is forgotten when its line is empty, unless
+it is reserved.
 
-A reserved key does not pass to the next request by itself. `_keys` reserves a key while a thread of its last handler
-still runs, and while this node waits for the key's lease or holds it.
+A reserved key does not pass to the next request automatically. `_key_scopes` reserves a key while a thread of its last
+handler is still running, and while this node waits for or holds the key's lease.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from ..messaging._inbound_message import Inbound
 from ._mailbox import Mailbox
 
 Taken = tuple[Inbound, int]
-"""A request: its frame, and its place there."""
+"""A request, given as its frame and its index in the frame."""
 
 
 class KeyedQueue:
-    """The lines of one behavior.
+    """The per-key lines of one behavior.
 
     Args:
-        mailbox: where its requests wait first.
+        mailbox: the mailbox in which requests wait first.
         limit: how many requests may wait in lines.
-        room: how many bytes of them.
-        crowded: called with each request that the lines have no room for.
-        drop_oldest: whether that is the oldest of its line, or the new one.
+        room: how many bytes may wait in lines.
+        crowded: called with each request that is dropped because the lines are full.
+        drop_oldest: whether to drop the oldest request of a line instead of the new one.
         opened: if given, every key is reserved at its first request, and this function is called with the key.
     """
 
@@ -63,15 +63,15 @@ class KeyedQueue:
         self._room = room
         self._crowded = crowded
         self._drop_oldest = drop_oldest
-        self._lines: dict[Hashable, deque[Taken]] = {}  # a key is in it while one of its requests is under way
-        self._ready: deque[tuple[Hashable, Taken]] = deque()  # whose turn has come
+        self._lines: dict[Hashable, deque[Taken]] = {}  # has each key that is in use
+        self._ready: deque[tuple[Hashable, Taken]] = deque()  # the requests that may run now
         self._owners: dict[object, Hashable] = {}
         self._opened = opened
         self._reserved: set[Hashable] = set()
         self._waiting = 0
 
     def __len__(self) -> int:
-        """Requests that wait in lines, those whose turn has come included."""
+        """The number of requests in lines, including those that are ready to run."""
         return self._waiting
 
     def __iter__(self) -> Iterator[Taken]:
@@ -80,19 +80,19 @@ class KeyedQueue:
             yield from line
 
     def ready_requests(self) -> Iterator[Taken]:
-        """The requests whose turn has come."""
+        """Iterates over the requests that are ready to run."""
         return (taken for _, taken in self._ready)
 
     @property
     def ready(self) -> int:
-        """Requests whose turn has come."""
+        """The number of requests that are ready to run."""
         return len(self._ready)
 
     def next(self, owner: object, key_of: Callable[[Inbound, int], Hashable | None]) -> Taken | None:
-        """The next request that `owner` may handle, whose last one has ended; None if there is none.
+        """Releases the previous request of `owner`, and returns its next request or None.
 
         Args:
-            key_of: returns the key of a request; None if there is none, and the request is answered.
+            key_of: returns the key of a request, or None if that failed and the request was answered with an error.
         """
         self.release(owner)
         if self._ready:
@@ -122,7 +122,7 @@ class KeyedQueue:
         return None
 
     def release(self, owner: object) -> None:
-        """The request of that owner has ended, if it had one."""
+        """Releases the key that `owner` holds, if any."""
         if owner not in self._owners:
             return
         key = self._owners.pop(owner)
@@ -153,7 +153,7 @@ class KeyedQueue:
         return bool(self._lines.get(key))
 
     def admit(self, key: Hashable) -> None:
-        """Gives the turn to the first request in the line of a key."""
+        """Makes the first request in the line of a key ready to run."""
         self._ready.append((key, self._lines[key].popleft()))
 
     def put_back(self, key: Hashable) -> None:
@@ -184,7 +184,7 @@ class KeyedQueue:
         return found
 
     def _hold(self, taken: Taken, sign: int) -> None:
-        """Takes a request's room in the lines, or gives it back."""
+        """Counts a request against the capacity of the lines (`sign` 1), or releases it (`sign` -1)."""
         inbound, index = taken
         self._waiting += sign
         self._room -= sign * len(inbound.frame.payloads[index])

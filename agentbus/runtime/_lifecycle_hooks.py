@@ -1,16 +1,15 @@
-"""The life of one instance of an agent: what runs before its first message and after its last, all in one task.
+"""Runs the lifespans and the start and stop hooks of one agent instance, all in one task.
 
-Before: each `@lifespan` up to its `yield`, then `@on_start`. After: `@on_stop`, then each `@lifespan` from its `yield`
-on, the last one first. So a client whose tasks belong to whoever opened it can be closed there.
+At the start, each `@lifespan` runs up to its `yield`, and then `@on_start` runs. At the end, `@on_stop` runs, and then
+the lifespans finish in reverse order. Using one task matters for clients that must be closed by the task that opened
+them. The task exists only while something is left to run.
 
-The task exists only while there is something left to run. An agent without such methods has none.
-
-A client can end before its agent: it cancels the task that opened it, which is this one. That cancellation is thrown
-into the lifespans from the last to the first, as it leaves nested ``async with`` blocks. If one of them has an answer
-to it, its agent can't go on, and supervision is told.
+A client that fails while the agent runs may cancel the task that opened it. That cancellation is thrown into the
+lifespans in reverse order, as if they were nested ``async with`` blocks. If a lifespan then ends or raises an error,
+the agent cannot continue, and supervision is notified.
 
 A thread of `Context.work` can outlive its cancelled handler, and may still use the agent's resources. So the stop hooks
-and the lifespans wait for such threads first, for a limited time.
+and the lifespans first wait a limited time for such threads.
 """
 
 from __future__ import annotations
@@ -29,8 +28,9 @@ from ._executor import ExecutorRegistry
 from ._task_errors import apart, call, failure_of, let_go
 
 UNCLAIMED_S = 0.1
-"""How long after a cancellation that no lifespan has an answer to supervision is told. When a program ends, all tasks
-are cancelled, and it has ended by then."""
+"""Seconds before a cancellation that no lifespan handled is reported to supervision. An exiting program cancels all
+tasks, and has ended by then.
+"""
 
 Told = Callable[[str, Exception], None]
 
@@ -39,17 +39,17 @@ class LifecycleHooks:
     """The hooks and lifespans of one instance.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         agent: the instance.
         told: called with the name and the error of a method that failed after the agent's last message.
         broke: called with the name and the error of a lifespan that ended before its agent.
         hook_s: how long a cancelled method may take to end.
-        closing_s: how long each method may take after the last message; by default `hook_s`.
+        closing_s: how long each method may take after the last message. The default is `hook_s`.
 
     Attributes:
-        begun: whether all that comes before the first message has passed.
-        step: what runs, for reports.
-        task: where all of it runs.
+        begun: whether the start has completed.
+        step: the name of the running method, for reports.
+        task: the task that runs all methods.
     """
 
     def __init__(
@@ -63,25 +63,25 @@ class LifecycleHooks:
         self._closing_s = hook_s if closing_s is None else closing_s
         self._loop = host.port.bus.loop
         self._open: list[tuple[str, AsyncGenerator[None]]] = []
-        self._asked = asyncio.Event()  # to end
-        self._due_s = 0.0  # when the present step is cancelled
+        self._asked = asyncio.Event()  # set when the agent is to end
+        self._due_s = 0.0  # when the current step is cancelled
         self._stopping = self._abandoned = self._crashed = False
         self.begun = False
         self.step = "on_start"
         self.task: asyncio.Task[None] | None = None
 
-    # -- for the cell ----------------------------------------------------------------------------------------------
+    # -- called by the agent runner ------------------------------------------------------------------------------------
 
     async def begin(self, limit_s: float, *, clean: bool) -> None:
-        """Runs what comes before the first message.
+        """Enters the lifespans and runs the start hooks.
 
         Args:
-            limit_s: how long all of it may take.
-            clean: whether it begins with a clean context, not with the caller's.
+            limit_s: the time limit for all of them together.
+            clean: whether to use fresh context variables instead of the caller's.
 
         Raises:
-            TimeoutError: it took longer.
-            BaseException: what a method raised. The lifespans that had begun have ended again.
+            TimeoutError: the time limit was exceeded.
+            BaseException: a method raised it. The lifespans that had started have been closed.
         """
         behaviors = type(self._agent).behaviors
         if not behaviors.start and all(spec.beside for spec in behaviors.lifespans):
@@ -99,12 +99,14 @@ class LifecycleHooks:
                 await self._watch(task, task)
             raise
         if not in_time:
-            raise TimeoutError(f"{self.step} goes on after {limit_s:g} s, though it was cancelled")
+            raise TimeoutError(f"{self.step} is still running after {limit_s:g} s, although it was cancelled")
         if not self.begun:
             task.result()
 
     async def end(self) -> None:
-        """Runs what comes after the last message. Can be called again. Raises nothing that a method raises."""
+        """Runs the stop hooks and closes the lifespans. Their errors are reported, not raised. It may be called
+        again.
+        """
         if self._abandoned:
             return
         self._asked.set()
@@ -116,7 +118,7 @@ class LifecycleHooks:
             await self._watch(self.task, self.task)
 
     def abort(self) -> None:
-        """Ends at once, as a crash would: methods are cancelled, none begins."""
+        """Ends as a crash would. Running methods are cancelled, and no others start."""
         self._crashed = True
         if self.task is not None:
             self.task.cancel()
@@ -161,7 +163,7 @@ class LifecycleHooks:
             raise TimeoutError(f"{name} was not done within {limit_s:g} s, see Supervision(start_s=...)") from None
 
     async def _asked_to_end(self) -> bool:
-        """Waits until the agent ends. Returns whether its stop hooks run then in this task."""
+        """Waits until the agent ends. Returns whether the stop hooks are to run in this task."""
         while not self._asked.is_set():
             try:
                 await self._asked.wait()
@@ -177,13 +179,14 @@ class LifecycleHooks:
         return True
 
     def _tell_unclaimed(self) -> None:
-        if not self._asked.is_set():  # else the agent has stopped, or has another instance
-            text = "the task of its hooks was cancelled, by a client that was opened there and has ended, say"
-            self._broke("lifespan", RuntimeError(f"{text}: open it in a @lifespan"))
+        if not self._asked.is_set():  # otherwise the agent has stopped or restarted
+            text = "the task of its hooks was cancelled, perhaps by a client that was opened there and has failed"
+            self._broke("lifespan", RuntimeError(f"{text}. Open the client in a @lifespan."))
 
     async def _unwind(self, thrown: BaseException) -> tuple[str, Exception] | None:
-        """Throws a cancellation into the lifespans, the last first. Returns the first one that has an answer to it, and
-        that answer."""
+        """Throws a cancellation into the lifespans in reverse order. Returns the name and error of the first one that
+        does not pass it on.
+        """
         if self._open and not self._crashed:
             await self._wait_for_work(abandoned_only=True)
         while self._open:
@@ -247,7 +250,7 @@ class LifecycleHooks:
             await self._last(name, apart(partial(_rest, name, steps)))
 
     async def _last(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        """Runs one method after the last message. What it raises is told, and the next one has its turn."""
+        """Runs one method during the stop. An error is reported, and does not prevent the next method."""
         if self._abandoned:  # the task was left behind, and the agent may have another instance
             work.close()
             return
@@ -270,7 +273,8 @@ class LifecycleHooks:
     def _task(self, work: Coroutine[Any, Any, None], *, clean: bool) -> asyncio.Task[None]:
         context = self._host.port.bus.shared(CleanContexts).fresh() if clean else contextvars.copy_context()
         task = self._loop.create_task(work, name=f"{self._host.name}: life", context=context)
-        task.add_done_callback(lambda task: task.cancelled() or task.exception())  # it was told, or it ends the program
+        # Already reported, or the program is exiting.
+        task.add_done_callback(lambda task: task.cancelled() or task.exception())
         return task
 
     async def _watch(self, task: asyncio.Task[None], until: asyncio.Future[None]) -> bool:
@@ -280,7 +284,7 @@ class LifecycleHooks:
             left_s = self._due_s + self._hook_s - self._loop.time()
             if left_s <= 0.0:
                 self._abandoned = True
-                text = "a behavior ignores its cancellation: it is left behind"
+                text = "a behavior ignores its cancellation and is left behind"
                 self._host.log.error(text, behavior=f"{self._host.name}.{self.step}")
                 let_go(task)
                 return False
@@ -288,7 +292,7 @@ class LifecycleHooks:
         return True
 
     def _uncancel(self) -> None:
-        """Lets the next methods tell their own cancellations from this task's."""
+        """Clears the task's cancellation count, so that later methods can recognize their own cancellations."""
         task = asyncio.current_task()
         while task is not None and task.cancelling():
             task.uncancel()
@@ -313,6 +317,6 @@ async def _rest(name: str, steps: AsyncGenerator[None]) -> None:
 
 
 async def _twice(name: str, steps: AsyncGenerator[None]) -> RuntimeError:
-    """Ends a lifespan that has yielded again; the error that says so."""
+    """Closes a lifespan that has yielded twice, and returns the error to report."""
     await steps.aclose()
     return RuntimeError(f"{name} yielded twice: a @lifespan yields once, where its agent runs")

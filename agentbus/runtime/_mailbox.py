@@ -1,7 +1,7 @@
-"""A mailbox: frames that wait for a behavior, bounded in messages and in bytes. Pure.
+"""The mailbox of a behavior: a queue of frames that is limited in messages and in bytes. No I/O.
 
-Frames are kept as they came; a message is parsed when its turn comes. Frames are shared between mailboxes and are
-never changed.
+Frames are stored as they arrived, and a message is parsed only when it is handled. Mailboxes share frames, so a frame
+must never be changed.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import Frame
 
 Rejected = tuple[Inbound, range]
-"""Messages that were not kept: the frame and their places in it."""
+"""Dropped messages, given as a frame and their indexes in it."""
 
 
 class Mailbox:
-    """At most `limit` messages of `room` bytes together, in order. A larger one is accepted when nothing else waits.
+    """A queue of at most `limit` messages and `room` bytes. A larger frame is accepted if the queue is empty.
 
     Attributes:
-        size: messages that wait, those of a frame in hand among them.
-        weight: bytes of the frames that wait.
-        halted: whether handlers should return the messages of their frame that they have not begun.
+        size: the number of waiting messages, including those of a frame taken with `take_frame`.
+        weight: the size of the waiting frames, in bytes.
+        halted: whether workers must return the messages of their frame that have not started.
     """
 
     __slots__ = ("_index", "_queue", "halted", "limit", "room", "size", "weight")
@@ -37,7 +37,7 @@ class Mailbox:
         self._index = 0
 
     def put(self, inbound: Inbound) -> bool:
-        """Takes a whole frame in; False, and nothing taken, when it has no room for all of it."""
+        """Adds a whole frame. Returns False and adds nothing if the frame does not fit."""
         size, weight = self.size + len(inbound.frame.payloads), self.weight + inbound.weight
         if size > self.limit or (weight > self.room and self.weight):
             return False
@@ -48,7 +48,7 @@ class Mailbox:
         return True
 
     def put_some(self, inbound: Inbound, *, drop_oldest: bool) -> list[Rejected]:
-        """Takes as many messages of a frame as there is room for.
+        """Adds as many messages of a frame as fit.
 
         Args:
             drop_oldest: make room by dropping the messages that waited longest.
@@ -76,7 +76,7 @@ class Mailbox:
         return rejected
 
     def take(self) -> tuple[Inbound, int]:
-        """The next message: its frame and its place there. Raises IndexError when there is none."""
+        """Takes the next message, as a frame and an index. Raises `IndexError` if the mailbox is empty."""
         if not self._queue:
             raise IndexError("the mailbox is empty")
         inbound = self._queue[0]
@@ -91,8 +91,11 @@ class Mailbox:
         return inbound, index
 
     def take_frame(self) -> tuple[Inbound, int]:
-        """The next frame, and the place of its first message still to be handled. Its messages go on counting in
-        `size`; each handler subtracts its message. Raises IndexError when there is none."""
+        """Takes the next frame, with the index of its first waiting message. Raises `IndexError` if the mailbox is
+        empty.
+
+        The frame's messages still count in `size`, and the caller must subtract them.
+        """
         if not self._queue:
             raise IndexError("the mailbox is empty")
         index, self._index = self._index, 0
@@ -101,7 +104,7 @@ class Mailbox:
         return inbound, index
 
     def give_back(self, inbound: Inbound, index: int) -> None:
-        """Puts a frame of `take_frame` back, the messages from `index` on still to be handled."""
+        """Returns a frame from `take_frame` whose messages from `index` on have not been handled."""
         if index < len(inbound.frame.payloads):
             assert self._queue is not None
             self._queue.appendleft(inbound)
@@ -109,7 +112,7 @@ class Mailbox:
             self.weight += inbound.weight
 
     def __iter__(self) -> Iterator[tuple[Inbound, int]]:
-        """The messages that wait: their frames and places there."""
+        """Iterates over the waiting messages, each as a frame and an index."""
         index = self._index
         for inbound in self._queue or ():
             for place in range(index, len(inbound.frame.payloads)):
@@ -123,7 +126,7 @@ class Mailbox:
 
 
 def part(inbound: Inbound, places: range) -> Inbound:
-    """The messages at some places of a frame, one after the other, as a frame that came with it."""
+    """Returns a range of a frame's messages as a frame of its own, with the same delivery details."""
     frame = inbound.frame
     cut = slice(places.start, places.stop)
     piece = Frame(
@@ -147,7 +150,9 @@ def part(inbound: Inbound, places: range) -> Inbound:
 
 
 def begun_now(inbound: Inbound, index: int, now: float) -> Inbound:
-    """One message of a frame, as if it had come now: its deadline counts from the begin of its handler."""
+    """Returns one message of a frame as if it had arrived at `now`, so that its deadline counts from the start of its
+    handler.
+    """
     begun = part(inbound, range(index, index + 1))
     begun.received_s = now
     begun.engagement = inbound.engagement

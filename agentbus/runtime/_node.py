@@ -1,12 +1,12 @@
-"""A node: hosts agents on one connection to a realm.
+"""`Node`, which hosts agents on one connection to a realm.
 
-Start: connect, listen for replies, answer `$SRV`, add the agents. Stop, by SIGTERM, SIGINT or leaving ``async with``:
+A node starts by connecting, subscribing to replies and discovery queries, and adding its agents. It stops on SIGTERM or
+SIGINT, or at the end of its ``async with`` block, in this order:
 
-1. Take no more work.
-2. Wait for messages that the broker has already sent.
-3. Answer the waiting requests.
-4. Let running handlers finish, within `drain_s`.
-5. Run `@on_stop`, and close.
+* It stops accepting work, and waits for messages that the broker has already sent.
+* It refuses the waiting requests.
+* It gives running handlers `drain_s` to finish.
+* It runs `@on_stop` and closes the connection.
 """
 
 from __future__ import annotations
@@ -59,46 +59,46 @@ __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
 R = TypeVar("R", bound=Message)
 
 DRAIN_S = 5.0
-"""Seconds that handlers may go on after a node has been asked to stop."""
+"""The default time in seconds that handlers may continue after a node has been asked to stop."""
 
 
 class Node(Speaker):
     """Hosts agents on one connection to a realm. Use it with ``async with``, or call `start` and `stop`.
 
     Args:
-        url: ``nats://``, ``tls://``, ``memory://`` or ``embedded://``; None for the environment's ``AGENTBUS_URL``, or
-            else the embedded nats-server.
-        realm: the namespace; nodes of different realms do not hear one another. By default the identity's, or else
-            ``default``.
-        name: the node's name; by default the identity's, or else a random one.
-        identity: an enrolled identity (`agentbus.security.Identity`). The node connects with it, to the realm's own
-            servers unless `url` names another, and renews it.
+        url: a ``nats://``, ``tls://``, ``memory://`` or ``embedded://`` URL. The default is ``AGENTBUS_URL`` from the
+            environment, or else the embedded nats-server.
+        realm: the namespace. Nodes in different realms do not receive each other's messages. The default is the
+            identity's realm, or else ``default``.
+        name: the node's name. The default comes from the identity, or else is random.
+        identity: an enrolled identity (`agentbus.security.Identity`). The node connects with it and renews it. It uses
+            the realm's own servers unless `url` is given.
         agents: the agents to host from the start: a sequence, or a mapping from name to agent.
-        transport: a transport of your own in place of `url`; the node connects and closes it.
+        transport: a custom transport to use instead of `url`. The node connects and closes it.
         durable: the limits of the realm's streams of durable events.
         middleware: wraps every handler of the node, outside of the behavior's own middleware.
-        guard: signs and verifies frames (`agentbus.security.Guard`); an identity brings its own.
-        limits: what one sender may have of a behavior: a rate, and a fair share of the mailbox. By default none, and
-            `Limits()` with a guard.
-        peers: the view of the agents that are alive; by default that of a hosted `Membership`, or else of this node
-            only.
+        guard: signs and verifies frames (`agentbus.security.Guard`). An identity provides its own guard.
+        limits: the rate limit and the fair mailbox share of each sender. The default is no limits, or `Limits()` with a
+            guard.
+        peers: the view of the agents that are alive. By default it comes from a hosted `Membership`, or else lists only
+            this node's agents.
         max_hops: the longest chain of messages that cause one another.
-        drain_s: how long running handlers may go on after the node was asked to stop.
-        seed: the seed of all random numbers; by default the system's.
-        clock: seconds since 1970, for time stamps only.
-        content: the folder of the content store, for a node that does not share the user's.
+        drain_s: how long running handlers may continue after the node was asked to stop.
+        seed: the seed for all random numbers. By default the system provides one.
+        clock: returns the seconds since 1970. It is used only for timestamps.
+        content: the folder of the content store. By default the node shares the user's store.
 
     Attributes:
         name: the node's name.
-        epoch: the start time, which identifies this lifetime of the node; see `Context.epoch`.
+        epoch: identifies this run of the node. See `Context.epoch`.
         peers: the agents that are alive, as far as this node knows.
         connections: how many times the node has connected to the broker.
 
     Raises:
-        ConfigurationError: an argument can't work; the text says what to write.
+        ConfigurationError: an argument is invalid.
     """
 
-    # Python calls the methods of an object faster if it has at most 30 attributes beside these.
+    # CPython calls methods faster if the object has at most 30 attributes outside its slots.
     __slots__ = (
         "__dict__",
         "__weakref__",
@@ -140,7 +140,7 @@ class Node(Speaker):
         if url is not None and transport is not None:
             raise ConfigurationError("Node takes a url or a transport, not both")
         if identity is not None and transport is not None:
-            raise ConfigurationError("Node takes an identity, which connects by itself, or a transport, not both")
+            raise ConfigurationError("Node takes an identity or a transport, not both. An identity connects by itself.")
         realm, name = whose(identity, realm, name)
         self._identity = identity
         self._random = random.Random(seed)
@@ -173,9 +173,9 @@ class Node(Speaker):
         self._agents = agents
         self._log: late.FilteringBoundLogger | None = None
         self._course = NodeState(self.name, self._stop)
-        self._returned = False  # whether an agent's own loop has
+        self._returned = False  # whether a background task has returned
 
-    # -- life ------------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -202,7 +202,7 @@ class Node(Speaker):
             self._open()
             named = self._agents.items() if isinstance(self._agents, Mapping) else [(None, a) for a in self._agents]
             self._course.state = "running"
-            # The desk for approvals starts first, because other agents may need it.
+            # The approvals agent starts first, because other agents may need it.
             for name, agent in sorted(named, key=lambda pair: not plays(pair[1], ApprovalDesk)):
                 await self._add(agent, name, None)
             self.bus.settled.set()
@@ -231,10 +231,10 @@ class Node(Speaker):
         self._presence.explain(self.bus.causes)
 
     async def stop(self) -> None:
-        """Stops the agents and closes the connection. Waiting requests are answered with `Busy`, running handlers may
-        finish for `drain_s`, then `@on_stop` runs.
+        """Stops the agents and closes the connection.
 
-        A second call waits for the first. A call from one of the node's own behaviors returns at once. Cancelling the
+        Waiting requests are answered with `Busy`. Running handlers get `drain_s` to finish, and then `@on_stop` runs. A
+        second call waits for the first. A call from one of the node's own behaviors returns at once. Cancelling the
         caller does not interrupt the stop.
 
         Raises:
@@ -245,7 +245,7 @@ class Node(Speaker):
         if hasattr(self, "bus") and is_elsewhere(self.port) and self.bus.loop.is_running():
             await in_loop(self.port, self.stop)
             return
-        # The stop cancels the handlers, and one of them may be the caller: that one must not wait for it.
+        # The stop cancels the handlers. If the caller is one of them, it must not wait for the stop.
         end = self._course.end()
         if not self._hosted.runs(asyncio.current_task()):
             try:
@@ -254,7 +254,7 @@ class Node(Speaker):
                 if not hasattr(self, "bus") or not is_elsewhere(self.port):
                     raise
                 raise OtherLoop(
-                    f"node {self.name!r} belongs to another event loop, which has ended: stop it in that one, by "
+                    f"node {self.name!r} belongs to another event loop, which has ended. Stop it in that loop with "
                     "`async with`"
                 ) from error
 
@@ -268,7 +268,7 @@ class Node(Speaker):
             self.log.info("node stopped")
 
     async def abort(self) -> None:
-        """Ends as a crash would: nothing is answered, no hook runs. For tests and simulations."""
+        """Ends the node as a crash would, without replies or hooks. This is meant for tests and simulations."""
         self._course.state = "stopping"
         self._hosted.abort()
         await self._close(crash=True)
@@ -284,14 +284,14 @@ class Node(Speaker):
         """Waits for SIGTERM, SIGINT or `stop`, then stops the node and returns.
 
         Raises:
-            AgentStopped: supervision escalated, or gave up the last agent.
+            AgentStopped: supervision escalated a failure, or gave up on the last agent.
             Closed: the node was not started, or runs in another event loop.
         """
         if not self._course.begun:
             raise self._course.not_running()
         if self._course.state == "running" and is_elsewhere(self.port):
             raise OtherLoop(
-                f"node {self.name!r} belongs to another event loop: start and run it in one, by "
+                f"node {self.name!r} belongs to another event loop. Start and run it in the same loop with "
                 "`async with node: await node.run()`"
             )
         await self._course.wait(self.stop)
@@ -303,8 +303,8 @@ class Node(Speaker):
 
         Args:
             agent: the agent.
-            name: its name; by default the class's in kebab case.
-            supervision: in place of the class's.
+            name: the agent's name. The default is its class name in kebab case.
+            supervision: overrides the policy of the agent's class.
 
         Raises:
             AgentExists: an agent of that name is on this node.
@@ -325,7 +325,8 @@ class Node(Speaker):
         await self._hosted.add(agent, name, supervision)
 
     async def remove(self, name: str) -> None:
-        """Stops one agent as `stop` does. Returns when it has ended, or at once when one of its own behaviors asks.
+        """Stops one agent as `stop` does, and waits until it has ended. A call from the agent's own behavior returns at
+        once.
 
         Args:
             name: the agent's name.
@@ -339,8 +340,9 @@ class Node(Speaker):
         await self._hosted.remove(self._cell(name))
 
     def adopt(self, agent: Agent) -> None:
-        """Uses an agent that provides a service to the node: the view of the peers (`PeerProvider`), approvals
-        (`ApprovalDesk`) or the watching of senders (`Watcher`)."""
+        """Registers an agent that provides a service to the node: a `PeerProvider`, an `ApprovalDesk` or a
+        `Watcher`.
+        """
         if plays(agent, Watcher):
             self.bus.watch(agent)
         if not self._peers_given and plays(agent, PeerProvider):
@@ -349,49 +351,53 @@ class Node(Speaker):
             self.approvals = agent
 
     def _key_holders(self) -> Sequence[object]:
-        """Who may have the keys of encrypted content."""
+        """Returns the objects that may hold keys for encrypted content."""
         return (*(cell.agent for cell in list(self.cells.values())), self._identity)
 
     def make_rng(self, name: str) -> random.Random:
-        """The agent's source of chance: the same for the same seed and name."""
+        """Creates an agent's random number generator. The same seed and name give the same numbers."""
         return random.Random(f"{self._seed}/{name}")
 
-    # -- asked and told --------------------------------------------------------------------------------------------
+    # -- services and statistics ---------------------------------------------------------------------------------------
 
     @property
     def dead_letters(self) -> DeadLetters:
-        """The realm's durable events that were given up: `ls`, `show`, `retry`, `drop`."""
+        """The realm's dead letters, which are durable events that could not be handled. Use `ls`, `show`, `retry` and
+        `drop`.
+        """
         return DeadLetters(self._port(), self.streams)
 
     def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
-        """Reads the answer of a durable turn, from any part on: ``async with node.follow(answer.id, Part) as answer:
-        async for part in answer: ...``. Leaving the block does not end the turn.
+        """Reads the reply of a durable turn, starting at any chunk.
+
+        Use it as ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the
+        block does not end the turn.
 
         Args:
             turn: the id of the answer.
-            reply: the type of its parts.
-            after: how many parts were read before.
+            reply: the type of the chunks.
+            after: the number of chunks to skip.
 
         Raises:
-            TurnNotFound: in the loop: the turn has not begun, or has ended more than an hour ago.
+            TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
         """
         return late.follow(self._port(), turn, reply, after)
 
     async def cancel(self, turn: str) -> None:
-        """Ends a durable turn for good. Its handler is cancelled within two seconds, wherever it runs.
+        """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
 
         Args:
             turn: the id of the answer.
 
         Raises:
-            TurnNotFound: it has not begun, or has ended more than an hour ago.
+            TurnNotFound: the turn has not started, or ended more than an hour ago.
             NoResponders: no node hosts its agent now.
         """
         await late.cancel(self, self._port(), turn)
 
     @property
     def content(self) -> Content:
-        """Data of any size, addressed by its bytes: see `agentbus.content.Content`."""
+        """The content store, for data of any size that is addressed by its hash. See `agentbus.content.Content`."""
         return self.content_door.content(self._port())
 
     @property
@@ -406,7 +412,9 @@ class Node(Speaker):
 
     @property
     def electorate(self) -> Electorate | None:
-        """The identities that vote in the realm. None without an identity: votes are counted by name then."""
+        """The identities that may vote in the realm. It is None without an identity, and votes are then counted by
+        name.
+        """
         return self._identity.electorate if self._identity is not None else None
 
     @property
@@ -417,11 +425,11 @@ class Node(Speaker):
         return self._log
 
     def info(self, name: str) -> AgentInfo:
-        """What `agentbus ps` shows of an agent of this node. Raises `AgentNotFound`."""
+        """Returns the description that `agentbus ps` shows for one of this node's agents. Raises `AgentNotFound`."""
         return self._presence.info(self._cell(name))
 
     def statistics(self) -> NodeStatistics:
-        """The present counters of the node and its agents. Raises `Closed` before the node has started."""
+        """Returns the current counters of the node and its agents. Raises `Closed` before the node has started."""
         if not hasattr(self, "bus"):
             raise self._course.not_running()
         counters = self.bus.counters
@@ -446,23 +454,25 @@ class Node(Speaker):
         return ActivityTracker(self.cells)
 
     def agent_statistics(self, name: str) -> AgentStatistics:
-        """The present counters of one agent. Raises `AgentNotFound`."""
+        """Returns the current counters of one agent. Raises `AgentNotFound`."""
         return self._cell(name).statistics()
 
     def _cell(self, name: str) -> AgentRunner:
         if self._course.state == "new":
-            raise AgentNotFound(f"node {self.name!r} hosts no agent yet: start it first, by `async with`")
+            raise AgentNotFound(f"node {self.name!r} hosts no agent yet: start it first with `async with`")
         return self._hosted.find(name)
 
-    # -- reports of cells, routes and the bus ----------------------------------------------------------------------
+    # -- callbacks from agent runners and the bus ----------------------------------------------------------------------
 
     def agent_changed(self, agent: str) -> None:
-        """The agent has begun to run, or runs no more."""
+        """Called when an agent starts or stops running."""
         self._presence.changed(agent)
 
     def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
-        """Supervision gave an agent up; the node ends with it when that was the last, or it escalates. Without an
-        error, an agent's own loop has returned, and the node ends."""
+        """Called when supervision has given up on an agent, or without an error when a background task has returned.
+
+        The node stops if a background task returned, if the failure escalates, or if no other agent is left.
+        """
         if error is None:
             self._returned = True
             self._stop_if_returned()
@@ -472,7 +482,7 @@ class Node(Speaker):
             self._course.give_up(error)
 
     def _stop_if_returned(self) -> None:
-        """Stops the node if an agent's own loop has returned, but not before all agents have started."""
+        """Stops the node if a background task has returned, but not before all agents have started."""
         if self._returned and self.bus.settled.is_set() and self._course.state == "running":
             self._course.end()
 
@@ -483,12 +493,12 @@ class Node(Speaker):
         (self.log.info if expected else self.log.warning)("link", state=state.value, why=why)
 
     def _living(self, name: str) -> int:
-        """The life of the living agent of that name; 0 if none is known."""
+        """Returns the epoch of the named agent, or 0 if it is not known to be alive."""
         peer = self.peers.get(name)
         return peer.id.epoch if peer is not None else 0
 
     def _meant(self, name: str) -> str:
-        """The agent that is there, when `name` is its name as a class's is written; empty for none."""
+        """Returns the agent that was probably meant if `name` is written like a class name, or else an empty string."""
         usual = in_kebab_case(name)
         if usual == name:
             return ""
@@ -496,7 +506,7 @@ class Node(Speaker):
         there = (cell is not None and not cell.ended) or self.peers.get(usual) is not None
         return usual if there else ""
 
-    # -- speaking --------------------------------------------------------------------------------------------------
+    # -- sending -------------------------------------------------------------------------------------------------------
 
     def _port(self) -> Port:
         if self._course.state != "running":

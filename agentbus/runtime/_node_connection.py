@@ -1,4 +1,4 @@
-"""A node's connection to its realm, and what rests on it: bus, port, the realm's streams, the door to content."""
+"""A node's connection to its realm, and the messaging components that depend on it."""
 
 from __future__ import annotations
 
@@ -28,20 +28,20 @@ if TYPE_CHECKING:
 
 
 class NodeConnection:
-    """One node's.
+    """Creates and closes the bus, the port, the durable streams and the content service of one node.
 
     Args:
-        transport: the wire.
+        transport: the connection to the broker.
         subjects: the realm's subjects.
-        node, epoch: whose it is, and in which life.
-        identity: the node's, if it is enrolled.
-        guard, clock, max_hops, content: as `Node` takes them.
+        node, epoch: identify the node and its run.
+        identity: the node's identity, if it has one.
+        guard, clock, max_hops, content: as for `Node`.
         durable: the limits of the realm's streams.
-        limits: what one sender may have.
+        limits: the limits for each sender.
 
     Attributes:
-        reporting, bus, port, streams, stream_watch, routes: there after `begin`.
-        content_door: there after `open`.
+        reporting, bus, port, streams, stream_watch, routes: available after `begin`.
+        content_door: available after `open`.
     """
 
     reporting: FailureReporter
@@ -80,7 +80,7 @@ class NodeConnection:
         self._sender_limits = limits or (Limits() if self.guard is not None else None)
 
     def begin(self, log: FilteringBoundLogger) -> None:
-        """Makes the parts that speak and hear. The transport has connected, and the event loop runs."""
+        """Creates the messaging components. Call it in the event loop, after the transport has connected."""
         self.reporting = FailureReporter(self._node, log, self._publish_failure)
         self.bus = bus = Bus(
             self.transport,
@@ -105,11 +105,11 @@ class NodeConnection:
         self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
 
     def open(self, key_holders: Callable[[], Sequence[object]]) -> None:
-        """Begins to hear replies, and to carry large messages. Raises `ConfigurationError` when the guard is not for
-        this node.
+        """Subscribes to replies and enables large messages. Raises `ConfigurationError` if the guard belongs to another
+        node.
 
         Args:
-            key_holders: who may have the keys of encrypted content.
+            key_holders: returns the objects that may hold keys for encrypted content.
         """
         bus, identity = self.bus, self._identity
         bus.open()
@@ -120,7 +120,7 @@ class NodeConnection:
         bus.on_lost = self.reporting.lost
 
     async def close(self, *, crash: bool = False) -> None:
-        """Ends all that has begun, and closes the transport; at once if it is a crash."""
+        """Closes all components that were created, and then the transport. With `crash`, nothing is flushed."""
         if hasattr(self, "content_door"):
             await self.content_door.close()
         if hasattr(self, "bus"):

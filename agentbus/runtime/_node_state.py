@@ -1,4 +1,4 @@
-"""The course of a node: new -> starting -> running -> stopping -> stopped. It is stopped once, whoever asks for it."""
+"""The lifecycle state of a node, and the set of connected nodes in this process."""
 
 from __future__ import annotations
 
@@ -17,14 +17,16 @@ if TYPE_CHECKING:
 
 
 nodes: WeakSet[Node] = WeakSet()
-"""Those that have connected."""
+"""The nodes of this process that have connected."""
 
 
 def _forked() -> None:
-    """Makes the parent's nodes refuse calls in a forked process, where they would wait for ever."""
+    """Makes inherited nodes refuse calls in a forked process. No event loop runs them there, so calls would hang."""
 
     def refuse(*_: object, **__: object) -> NoReturn:
-        raise Closed("this node belongs to the process that has started it: make and start one in each forked process")
+        raise Closed(
+            "this node belongs to the process that started it. Create and start a node in each forked process."
+        )
 
     verbs = [name for name in dir(Speaker) if not name.startswith("_")]
     for node in nodes:
@@ -40,21 +42,21 @@ State = Literal["new", "starting", "running", "stopping", "stopped"]
 
 
 class NodeState:
-    """One node's.
+    """Tracks a node through new -> starting -> running -> stopping -> stopped, and ensures that it stops only once.
 
     Args:
         node: the node's name.
-        stop: stops the node; called once.
+        stop: stops the node. It is called once.
 
     Attributes:
-        state: how far the node has come.
+        state: the current state.
     """
 
     def __init__(self, node: str, stop: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._node = node
         self._stop = stop
         self.state: State = "new"
-        self._over: asyncio.Event | None = None  # the node has stopped, or has a reason to
+        self._over: asyncio.Event | None = None  # set when the node has stopped or must stop
         self._given_up: AgentStopped | None = None
         self._end: asyncio.Task[None] | None = None
 
@@ -64,33 +66,36 @@ class NodeState:
         return self._over is not None
 
     def begin(self) -> None:
-        """The node starts. Raises `Closed` if it was started before."""
+        """Marks the node as starting. Raises `Closed` if it was started before."""
         if self.state != "new":
-            raise Closed(f"node {self._node!r} was started before: make a new one")
+            raise Closed(f"node {self._node!r} was started before. Create a new node.")
         self.state = "starting"
         self._over = asyncio.Event()
 
     def end(self) -> asyncio.Task[None]:
-        """The task that stops the node. It is a task of its own, so it goes on when whoever asked for it is
-        cancelled."""
+        """Starts the stop if necessary, and returns its task. The stop has its own task, so that it survives a
+        cancelled caller.
+        """
         if self._end is None:
             self._end = asyncio.get_running_loop().create_task(self._stop(), name=f"{self._node}: stop")
         return self._end
 
     def ended(self) -> None:
-        """The node has stopped."""
+        """Marks the node as stopped."""
         self.state = "stopped"
         if self._over is not None:
             self._over.set()
 
     def give_up(self, error: AgentStopped) -> None:
-        """The node can't go on: `wait` returns."""
+        """Records that the node cannot continue, which ends `wait`."""
         self._given_up = error
         if self._over is not None and self.state == "running":
             self._over.set()
 
     async def wait(self, stop: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Waits for SIGTERM, SIGINT or the end, then calls `stop`. Raises the error of `give_up`."""
+        """Waits for SIGTERM, SIGINT or the end of the node, and then calls `stop`. Raises the error passed to
+        `give_up`.
+        """
         assert self._over is not None
         loop, asked_to_stop = asyncio.get_running_loop(), asyncio.Event()
         hear_no_more = on_signal(asked_to_stop.set)
@@ -106,9 +111,9 @@ class NodeState:
             raise self._given_up
 
     def not_running(self) -> Closed:
-        """Why nothing can be asked of the node now."""
+        """Builds the error for a call on a node that is not running."""
         remedy = {
-            "new": "start it first, by `async with`, or by `await node.start()`",
+            "new": "start it first with `async with` or `await node.start()`",
             "starting": "wait until it has started",
-        }.get(self.state, "it was stopped, so make and start a new one")
+        }.get(self.state, "it was stopped, so create and start a new one")
         return Closed(f"node {self._node!r} is not running: {remedy}")

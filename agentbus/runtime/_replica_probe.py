@@ -18,7 +18,7 @@ from ..messaging._serialization import Pace
 TIMEOUT_S = 30.0
 """Seconds in which another node has to answer."""
 ATTEMPTS = 10
-"""How often the request is sent if the subscription overtakes it, so that the agent receives it itself."""
+"""How many times the request is sent. It is repeated if the agent's own new subscription receives it."""
 
 
 class ReplicaProbe:

@@ -1,8 +1,8 @@
-"""The worker of an `@rpc`: every request is answered, and its handler ends when its requester stops waiting.
+"""The worker of an `@rpc`. It answers every request, and cancels a handler when its requester stops waiting.
 
-A handler is cancelled for one of two reasons. Either nobody wants the answer any more: the deadline has passed, or the
-buyer of a contract has cancelled it. Or the agent is stopped or restarted. Both arrive as a `CancelledError`.
-`HandlerTask` tells them apart, because only after the first one this worker goes on with the next request.
+A handler is cancelled for one of two reasons. Either nobody wants the reply, because the deadline has passed or the
+buyer has cancelled the contract. Or the agent is being stopped or restarted. Both arrive as a `CancelledError`.
+`HandlerTask` distinguishes them, because the worker continues with the next request only in the first case.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from ._stream_writer import ReplyStreamWriter, StreamedResult, StreamingContext,
 from ._task_errors import failure_of
 
 WAITED_S = FIRST_S
-"""Seconds in a queue from which on a handler is told that its deadline counts from its begin."""
+"""After this many seconds in the queue, a request's arrival time is reset so that `Context.deadline_s` is correct."""
 
 
 def _cut_off(host: AgentView) -> AgentBusError:
-    """The answer to a requester whose handler was cancelled from outside."""
+    """Builds the error for a requester whose handler was cancelled by a stop or a restart."""
     if host.restarting:
         return Busy(f"agent {host.name!r} was restarted meanwhile: try again")
     error = HandlerFailed("the agent was stopped meanwhile", error_type="Cancelled")
@@ -45,7 +45,7 @@ def _cut_off(host: AgentView) -> AgentBusError:
 
 
 class RequestWorker(BehaviorWorker):
-    """Runs an `@rpc`."""
+    """Runs an `@rpc` behavior."""
 
     __slots__ = ("_queue_timer", "keys", "reply_type", "watched")
     spec: RpcSpec
@@ -71,7 +71,7 @@ class RequestWorker(BehaviorWorker):
         if self.keys is not None:
             self.keys.abort()
 
-    # -- requests that wait ----------------------------------------------------------------------------------------
+    # -- waiting requests ----------------------------------------------------------------------------------------------
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
         admitted = BehaviorWorker.let_in(self, inbound)  # quicker than super()
@@ -84,11 +84,11 @@ class RequestWorker(BehaviorWorker):
         return self.host.port
 
     def running(self) -> Iterator[HandlerTask]:
-        """The tasks of its handlers: see `Accepting`."""
+        """Iterates over the tasks that run handlers."""
         return (handling for handling in self.tasks.values() if handling is not None)
 
     def accepted(self) -> Iterator[Accepted]:
-        """The requests that are not answered: see `Accepting`."""
+        """Iterates over the requests that have not been answered yet, which need heartbeats."""
         for handling in self.running():
             if handling.inbound is not None:
                 yield handling.inbound, handling.index, handling
@@ -118,7 +118,7 @@ class RequestWorker(BehaviorWorker):
         self._watches_queue = False
 
     def _key_of(self, inbound: Inbound, index: int) -> Hashable | None:
-        """The key of a request; None if it has none, which is answered."""
+        """Returns the key of a request. If the key cannot be computed, replies with the error and returns None."""
         spec, message = self.spec, None
         assert spec.key is not None
         assert self.keys is not None
@@ -141,7 +141,7 @@ class RequestWorker(BehaviorWorker):
         for inbound, index in self.keys.drain() if self.keys is not None else ():
             self.reject(inbound, range(index, index + 1), why)
 
-    # -- requests in their handlers --------------------------------------------------------------------------------
+    # -- running requests ----------------------------------------------------------------------------------------------
 
     async def _run(self, context: contextvars.Context) -> None:
         host, counters = self.host, self.counters
@@ -175,13 +175,13 @@ class RequestWorker(BehaviorWorker):
                 if keys is not None:
                     keys.ended(handling, wanted, failed=False)
                 if reply is None:
-                    pass  # its parts were sent
+                    pass  # the reply was streamed
                 elif inbound.foreign:
                     answer(host, inbound, index, reply)
                 elif inbound.reply:
                     host.port.reply(inbound.inbox, inbound.frame.sequence + index, reply, inbound.frame.hops + 1)
             finally:
-                # Before the next request, whose handler would be cancelled otherwise.
+                # This must happen before the next request, whose handler would otherwise be cancelled.
                 handling.end()
                 if inbound.engagement is not None:
                     inbound.engagement.end()
@@ -194,8 +194,10 @@ class RequestWorker(BehaviorWorker):
                 start = now = time()
 
     def _begin_one(self, taken: Taken, now: float, handling: HandlerTask) -> Taken | None:
-        """Begins with a request: the deadline counts, and its requester can cancel the handler. Returns None if nobody
-        waits for the answer any more, which is counted."""
+        """Starts the deadline of a request, and lets its requester cancel the handler.
+
+        Returns None, and counts the request as expired, if the requester has stopped waiting.
+        """
         inbound, index = taken
         frame, port = inbound.frame, self.host.port
         asking, pending = frame.asking, port.bus.pending
@@ -220,36 +222,36 @@ class RequestWorker(BehaviorWorker):
         handling.index = index
         if limit_s:
             handling.ends_s = ends_s + limit_s
-            if limit_s < LONG_S or asking is None:  # else the first look at it will do
+            if limit_s < LONG_S or asking is None:  # otherwise the first periodic check is early enough
                 handling.note()
         return inbound, index
 
     def _speaking(self, inbound: Inbound, index: int, handling: HandlerTask) -> Context:
-        """The context of a request that is answered in parts. Raises `SchemaMismatch`."""
+        """Creates the context of a request with a streaming reply. Raises `SchemaMismatch`."""
         handling.speech = speech = writer_for(self.host, self.spec, inbound, index, handling)
         self.host.port.bus.pending.speaks(key_of(self.host.port, inbound, index), handling)
         return StreamingContext(speech)
 
     def _spoken(self, reply: object, handling: HandlerTask) -> None:
-        """Ends an answer in parts. Raises `TypeError` if it was none."""
+        """Ends a streaming reply. Raises `TypeError` if the handler returned a wrong value instead of streaming."""
         speech = handling.speech
         forgotten = reply is None and isinstance(speech, ReplyStreamWriter) and speech.heard
         if not isinstance(speech, ReplyStreamWriter) or not (forgotten or isinstance(reply, StreamedResult)):
             raise self._wrong_type(reply)
         if (
             not isinstance(reply, StreamedResult) or reply.parts == speech.parts
-        ):  # else `dedupe` returned what a copy had said
+        ):  # otherwise `dedupe` returned another copy's result
             speech.end()
 
     def _broke_off(
         self, inbound: Inbound, index: int, raised: BaseException, handling: HandlerTask, *, parsed: bool
     ) -> bool:
-        """Answers a request whose handler raised. Returns whether the worker ends with it."""
+        """Answers a request whose handler raised. Returns whether the worker's task must end."""
         if self.keys is not None:
             self.keys.ended(handling, (inbound, index), failed=True)
         rang = handling.reset()
-        # After `reset` the task is not being cancelled any more. So `failure_of` would take that
-        # `CancelledError` for a failure of the handler.
+        # After `reset` the task no longer counts as cancelled, so `failure_of` would mistake this `CancelledError` for
+        # a failure of the handler.
         error = None if rang and isinstance(raised, asyncio.CancelledError) else failure_of(raised)
         if error is not None:
             self._answer_error(inbound, index, error, parsed=parsed)
@@ -262,11 +264,12 @@ class RequestWorker(BehaviorWorker):
         return False
 
     def _expired(self, inbound: Inbound, index: int, parts: int = 0) -> None:
-        """Counts a request for whose answer nobody waits. An agent knows that itself; a foreign client gets an
-        answer."""
+        """Counts an expired request. Only plain clients get an error reply, because agents track their own
+        deadlines.
+        """
         self.counters.expired += 1
         self.host.port.bus.causes.left(self.host.port, inbound, index, parts)
-        if inbound.foreign and inbound.frame.deadlines_ms:  # else it has left
+        if inbound.foreign and inbound.frame.deadlines_ms:  # otherwise the client has disconnected
             limit_ms = inbound.frame.deadlines_ms[index]
             text = f"{self.host.name}.{self.spec.name}: not done within the {limit_ms} ms of the header {TIMEOUT_MS}"
             answer(self.host, inbound, index, DeadlineExceeded(text))

@@ -1,4 +1,4 @@
-"""Agents as a whole program: logs, an event loop, a node, and an orderly end."""
+"""`run`, which turns agents into a complete program with logging, an event loop, a node and a graceful shutdown."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ._signals import SIGNALS, on_signal
 __all__ = ["SIGNALS", "host", "on_best_loop", "run", "until_stopped"]
 
 _STANDARD_ERROR = 2
-"""The highest number of a standard file."""
+"""The highest file descriptor of the standard streams."""
 
 
 def run(
@@ -31,9 +31,9 @@ def run(
     name: str | None = None,
     identity: NodeIdentity | None = None,
 ) -> None:
-    """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop where it is installed.
+    """Hosts agents until SIGTERM or SIGINT, then stops them and returns. Uses uvloop if it is installed.
 
-    Sets up logging (`agentbus.observability._log_setup`), unless the program has done so.
+    It sets up logging unless the program has done so, and logs the name of each agent with a command that calls it.
 
     Args:
         agents: the agents to host.
@@ -43,8 +43,8 @@ def run(
         identity: as for `Node`.
 
     Raises:
-        AgentStopped: supervision gave the last agent up.
-        ConfigurationError: an event loop runs here already, as in a notebook; or an argument is no agent.
+        AgentStopped: supervision gave up on the last agent.
+        ConfigurationError: an event loop is already running, as in a notebook, or an argument is not an agent.
     """
     for agent in agents:
         check_agent(agent, "run(...)")
@@ -72,7 +72,7 @@ def _log_agents(node: Node, options: str) -> None:
 
 
 class LoopRuns(ConfigurationError, RuntimeError):
-    """`run` was called where an event loop runs. asyncio says that by a `RuntimeError`."""
+    """`run` was called inside a running event loop. It is also a `RuntimeError`, as asyncio would raise."""
 
 
 def _check_no_loop() -> None:
@@ -81,13 +81,13 @@ def _check_no_loop() -> None:
     except RuntimeError:
         return
     raise LoopRuns(
-        "run() starts an event loop, and one runs here already, as in a notebook: write "
+        "run() starts an event loop, but one is already running, as in a notebook: write "
         "`await Node(agents=[...]).start()`"
     )
 
 
 async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
-    """Starts a node, says so, and runs it until SIGTERM or SIGINT, which end it also while it starts.
+    """Starts a node, calls `started`, and runs the node until SIGTERM or SIGINT. A signal also interrupts the start.
 
     Raises:
         AgentStopped: as `Node.run`.
@@ -107,10 +107,10 @@ async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
 
 
 async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
-    """Lets `work` run until it ends or SIGTERM or SIGINT comes, which cancels it.
+    """Runs `work` until it ends, or until SIGTERM or SIGINT cancels it. Exceptions from `work` are raised.
 
     Returns:
-        Whether a signal came. What `work` raises by itself is raised.
+        Whether a signal arrived.
     """
     loop = asyncio.get_running_loop()
     task = loop.create_task(work, name=name)
@@ -118,7 +118,7 @@ async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
 
     def stop() -> None:
         told.append(1)
-        if len(told) == 1:  # the next ones would cut off the stop that the first has begun
+        if len(told) == 1:  # further signals must not interrupt the stop
             task.cancel()
 
     hear_no_more = on_signal(stop)
@@ -133,7 +133,7 @@ async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
 
 
 def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
-    """Runs a coroutine on uvloop where it exists, else on asyncio's own loop."""
+    """Runs a coroutine on uvloop if it is installed, and otherwise on the default asyncio loop."""
     try:
         import uvloop
     except ImportError:
@@ -144,8 +144,11 @@ def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
 
 
 def _open_standard_files() -> None:
-    """Gives the numbers of closed standard files to the null device. The loop would get them for its own files, and
-    libuv ends the process when it closes one of these."""
+    """Opens the null device on any closed standard file descriptor.
+
+    Otherwise the event loop would get these descriptors for its own files, and libuv aborts the process when it closes
+    one of them.
+    """
     while (number := os.open(os.devnull, os.O_RDWR)) <= _STANDARD_ERROR:
         os.set_inheritable(number, True)
     os.close(number)

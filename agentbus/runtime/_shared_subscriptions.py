@@ -1,11 +1,10 @@
 """Subscriptions that several behaviors of a node share.
 
-A node subscribes once to a plain subject, however many agents listen, and hands each message to all of them. Each
-agent subscribes by itself to a queue subject, because the broker chooses among subscriptions. A frame with several
-messages reaches one member of the queue group whole, and is shared here among the group's members on this node.
+A node subscribes to an ordinary subject only once, and passes each message to all listening agents. For a queue group,
+each agent has its own subscription, because the broker chooses among subscriptions. The broker delivers a frame with
+several messages to one member, so the frame is split here among the group's members on this node.
 
-Requests to any agent have a subject for each type. A wildcard would also take requests of types that the agent does not
-answer.
+Requests to any agent use one subject for each type. A wildcard would also receive types that the agent does not answer.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ from ..transports._interface import Subscription
 from ._mailbox import part
 
 Cancel = Callable[[], None]
-"""Ends a subscription; a second call does nothing."""
+"""Ends a subscription. A second call does nothing."""
 
 
 class SharedSubscriptions:
     """The shared subscriptions of one node.
 
     Args:
-        bus: the node's.
-        on_coalesced: told that a queue group got several messages in one frame: the subject and how many.
+        bus: the node's bus.
+        on_coalesced: called with the subject and the count when a queue group receives several messages in one frame.
     """
 
     def __init__(self, bus: Bus, on_coalesced: Callable[[str, int], None]) -> None:
@@ -36,7 +35,7 @@ class SharedSubscriptions:
         self._groups: dict[tuple[str, str], dict[Listener, None]] = {}
 
     def join(self, subject: str, type_name: str, listener: Listener) -> None:
-        """Hears a subject together with others of this node."""
+        """Adds a listener to the node's shared subscription for a subject."""
         entry = self._plain.get(subject)
         if entry is None:
             listeners: dict[Listener, None] = {}
@@ -49,7 +48,7 @@ class SharedSubscriptions:
         entry[0][listener] = None
 
     def leave(self, subject: str, listener: Listener) -> None:
-        """Ends what `join` has begun; a second call does nothing."""
+        """Removes a listener that `join` added. A second call does nothing."""
         entry = self._plain.get(subject)
         if entry is None or listener not in entry[0]:
             return
@@ -61,7 +60,7 @@ class SharedSubscriptions:
             subscription.drain()
 
     def queue(self, subject: str, type_name: str, queue: str, listener: Listener) -> Cancel:
-        """Hears a subject as a member of a queue group."""
+        """Subscribes a listener as a member of a queue group."""
         members = self._groups.setdefault((subject, queue), {})
         members[listener] = None
 
@@ -71,7 +70,7 @@ class SharedSubscriptions:
                 listener(inbound)
                 return
             self._on_coalesced(subject, count)
-            sharers = (list(members) or [listener])[:count]  # messages under way when the last member left
+            sharers = (list(members) or [listener])[:count]  # the last member may have left meanwhile
             for place, member in enumerate(sharers):
                 start, stop = place * count // len(sharers), (place + 1) * count // len(sharers)
                 member(part(inbound, range(start, stop)))

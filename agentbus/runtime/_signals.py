@@ -1,7 +1,7 @@
-"""SIGTERM and SIGINT: stop all nodes of this process, and notify the program that hosts them.
+"""Handles SIGTERM and SIGINT for all nodes of this process.
 
-The program's own signal handler is called as well. It is restored when no node waits any more. A forked process has it
-from the start, because a signal to a child is not for its parent.
+The program's own signal handler is called too, and is restored when the last node has stopped waiting. A forked process
+gets the program's handler back immediately, because a signal to a child must not stop the parent's nodes.
 """
 
 from __future__ import annotations
@@ -21,17 +21,19 @@ _UNUSED = getattr(signal, "SIGURG", signal.SIGTERM)
 
 _waiting: dict[object, tuple[asyncio.AbstractEventLoop, Callable[[], None]]] = {}
 _before: dict[int, Any] = {}
-"""The program's own handlers, while ours are in their place."""
+"""The program's own handlers, saved while ours are installed."""
 
 
 def on_signal(stop: Callable[[], None]) -> Callable[[], None]:
-    """Calls `stop` on this event loop when a signal comes. The returned function ends that. In other threads than the
-    main one, and in a simulation, there are no signals, and it does nothing."""
+    """Calls `stop` in this event loop when a signal arrives, and returns a function that unregisters it.
+
+    It does nothing outside the main thread and in a simulation, where there are no signals.
+    """
     loop = asyncio.get_running_loop()
     if threading.current_thread() is not threading.main_thread() or not getattr(loop, "hears_signals", True):
         return lambda: None
-    # Any signal handler of asyncio's has signals wake the loop: else one that comes just before it sleeps is heard only
-    # when something else happens. This one is for a signal that is never sent.
+    # Registering any asyncio signal handler makes signals wake the loop. Otherwise a signal that arrives just before
+    # the loop sleeps is noticed only at the next event. The signal used here is never sent.
     with suppress(NotImplementedError):
         loop.add_signal_handler(_UNUSED, lambda: None)
     for gone in [key for key, (other, _) in _waiting.items() if other.is_closed()]:
@@ -62,25 +64,24 @@ def _heard(number: int, frame: FrameType | None) -> None:
 
 
 def _raises(handler: Any) -> bool:
-    """Whether it is Python's own handler for Ctrl-C, or asyncio's. These end a program that has no handler of its
-    own."""
+    """Whether this is the default Ctrl-C handler of Python or asyncio, which would end the program."""
     own = getattr(getattr(handler, "func", handler), "__self__", None)
     return handler is signal.default_int_handler or isinstance(own, asyncio.Runner)
 
 
 def _restore() -> None:
     for number, before in _before.items():
-        if signal.getsignal(number) is _heard:  # else the program has set up another meanwhile
+        if signal.getsignal(number) is _heard:  # otherwise the program has installed another handler
             signal.signal(number, signal.SIG_DFL if before is None else before)
     _before.clear()
 
 
 _masks: dict[int, set[Any]] = {}
-"""By thread that forks, the signals that it had blocked before."""
+"""The previous signal mask of each thread that is forking."""
 
 
 def _about_to_fork() -> None:
-    """Lets signals wait: one that reached the new process before it has its own handlers would be lost."""
+    """Blocks signals during a fork. A signal that reached the child before it had its own handlers would be lost."""
     if _waiting:
         _masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
 
@@ -95,7 +96,7 @@ def _forked() -> None:
     if _waiting:
         _waiting.clear()
         _restore()
-        signal.set_wakeup_fd(-1)  # the parent's event loop reads there
+        signal.set_wakeup_fd(-1)  # the parent's event loop reads that descriptor
     _have_forked()
 
 

@@ -1,10 +1,11 @@
-"""Answers in parts: the generator of an `@rpc`, and who hears it.
+"""Writes the streaming reply of an `@rpc` generator. There is one writer class for each kind of requester.
 
-* **Agents and nodes that ask for parts** give credit, and get the parts in frames. A slow reader slows its writer down.
-* **Clients that do not use agentbus** give none. They get each part as a message, at most `PLAIN_PER_S` a second.
-* **Everybody else** gets one whole answer if the `@rpc` can join the parts, or an error that says what to do.
+* Agents and nodes that call `stream` grant credit and receive the chunks in frames, so a slow reader slows down the
+  writer.
+* Plain NATS clients grant no credit. They receive each chunk as a message, at most `PLAIN_PER_S` per second.
+* Other requesters receive one reply if the `@rpc` has `join`, and otherwise an error.
 
-A part costs 1, and 1 more for each 4 KiB: of credit, and of the rate.
+For both credit and rate, a chunk costs 1, plus 1 for each 4 KiB.
 """
 
 from __future__ import annotations
@@ -32,34 +33,34 @@ from ._generators import drive
 from ._stall_timers import UnreadTimer
 
 PLAIN_PER_S = 1000.0
-"""What parts to a client that does not use agentbus may cost a second."""
+"""The cost per second that may be sent to a plain NATS client."""
 PLAIN_BURST = 64
-"""What they may cost at once."""
+"""The cost that may be sent to a plain NATS client in one burst."""
 JOINED = 65536
-"""Parts of a joined answer at most, so that endless empty ones end, too."""
+"""The largest number of chunks in a joined reply. It also ends an endless stream of empty chunks."""
 UNHEARD = 4096
-"""Parts after which a generator ends whose answer nobody wants."""
+"""The number of chunks after which a generator is stopped if nobody wants its reply."""
 LOOK = 16
-"""Parts after which the clock is looked at."""
+"""The number of chunks between two checks of the clock."""
 
 
 class StreamedResult(NamedTuple):
-    """What a handler returns when it has answered in parts: how many there were."""
+    """The return value of a handler that has streamed its reply. It holds the number of chunks."""
 
     parts: int
 
 
 class ReplyStreamWriter(ABC):
-    """One answer in parts.
+    """Runs the generator of one request, and sends its chunks to the requester.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         spec: the behavior.
-        inbound, index: the request: its frame, and its place there.
+        inbound, index: the request's frame and its index in the frame.
         handling: the task in which the handler runs.
 
     Attributes:
-        parts: how many there were so far.
+        parts: the number of chunks so far.
     """
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
@@ -73,8 +74,10 @@ class ReplyStreamWriter(ABC):
         self._over = False
 
     async def give(self, parts: AsyncIterator[Message]) -> Message | StreamedResult:
-        """Sends each part of the generator, and returns after the last. Raises what the generator raises, and the same
-        again if a middleware begins again after the first part."""
+        """Sends all chunks of the generator, and raises any exception that the generator raises.
+
+        If a middleware retries the handler after the first chunk, the same exception is raised again.
+        """
         if self._failed is not None and self.parts:
             raise self._failed
         try:
@@ -99,16 +102,18 @@ class ReplyStreamWriter(ABC):
             self._go_on()
 
     def _go_on(self) -> None:
-        """Raises `CancelledError` if the handler was cancelled, also when the generator has swallowed that."""
+        """Raises `CancelledError` if the handler was cancelled, even if the generator has swallowed the
+        cancellation.
+        """
         if self.handling.rang:
             raise asyncio.CancelledError
 
     @abstractmethod
     async def _say(self, part: Message) -> None:
-        """Sends one part."""
+        """Sends one chunk."""
 
     def check(self, part: object) -> None:
-        """Raises `TypeError` for a part of the wrong type."""
+        """Raises `TypeError` for a chunk of the wrong type."""
         kind = self.spec.reply
         if not isinstance(part, kind):
             what = "nothing" if part is None else f"a {type(part).__name__}"
@@ -117,15 +122,15 @@ class ReplyStreamWriter(ABC):
 
     @property
     def heard(self) -> bool:
-        """Whether somebody has got parts."""
+        """Whether the requester has been sent any chunks."""
         return self.parts > 0
 
     def close(self) -> None:
-        """The handler has ended."""
+        """Called when the handler has ended."""
         self._over = True
 
     def end(self) -> None:
-        """Says that there are no more parts."""
+        """Sends the end of the stream, at most once."""
         if not self._over:
             self._over = True
             self._end()
@@ -134,12 +139,12 @@ class ReplyStreamWriter(ABC):
     def _end(self) -> None: ...
 
     def credit(self, until: int) -> None:
-        """The reader takes parts up to that cost. Only frames need that."""
+        """Allows chunks up to a total cost of `until`. Only `FramedStreamWriter` uses credit."""
         del until
 
 
 class FramedStreamWriter(ReplyStreamWriter):
-    """To an agent or a node."""
+    """Streams to an agent or a node, with credit-based flow control."""
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
@@ -166,7 +171,7 @@ class FramedStreamWriter(ReplyStreamWriter):
                 except PayloadTooLarge:
                     await self._say_large(payload, number)
             self.parts = number
-            self._used += 1 + (len(payload) >> 12)  # `cost`, without a call for each part
+            self._used += 1 + (len(payload) >> 12)  # inlines `cost` for speed
             if self._used >= self._until:
                 await self._credited()
                 turn = time()
@@ -180,10 +185,10 @@ class FramedStreamWriter(ReplyStreamWriter):
         raise NotImplementedError
 
     async def _say_large(self, payload: bytes, number: int) -> None:
-        """Sends a part that is larger than the broker takes."""
+        """Sends a chunk that exceeds the broker's size limit."""
         port, hops = self.host.port, self._lane.hops
         if port.bus.departures is None:
-            raise PayloadTooLarge(f"part {number} of {len(payload)} bytes is more than the broker takes")
+            raise PayloadTooLarge(f"part {number} of {len(payload)} bytes exceeds the broker's size limit")
         try:
             large = await port.bus.departures.pack(self._lane.type_name, payload, self._lane.subject)
         except asyncio.CancelledError:
@@ -235,7 +240,9 @@ class FramedStreamWriter(ReplyStreamWriter):
 
 
 class PlainStreamWriter(ReplyStreamWriter):
-    """To a client that does not use agentbus. The handler is cancelled when the broker says that nobody listens."""
+    """Streams to a plain NATS client at a limited rate. The handler is cancelled when the broker reports that the
+    client is gone.
+    """
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
@@ -261,7 +268,7 @@ class PlainStreamWriter(ReplyStreamWriter):
         self.host.port.bus.foreign.listeners.pop(self._watch, None)
 
     def _left(self) -> None:
-        """The client has gone. The broker may say so when the task is at another request already."""
+        """Handles the loss of the client. The report may arrive when the task has moved on to another request."""
         if self.handling.speech is self:
             self.handling.stop()
 
@@ -270,7 +277,7 @@ class PlainStreamWriter(ReplyStreamWriter):
 
 
 class JoiningStreamWriter(ReplyStreamWriter):
-    """To a requester that wants one whole answer."""
+    """Collects the chunks, and joins them into one reply for a requester that does not stream."""
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
@@ -290,12 +297,12 @@ class JoiningStreamWriter(ReplyStreamWriter):
         self._size += max(most // JOINED, part.ByteSize())
         if self._size > most:
             raise PayloadTooLarge(
-                f"the answer of {self.spec.name!r} is more than one message may have ({most} bytes): ask for its "
-                "parts, by `stream`"
+                f"the answer of {self.spec.name!r} exceeds the limit for one message ({most} bytes). Read it "
+                "with `stream`."
             )
         self._said.append(part)
         self.parts += 1
-        if frame.asking is not None and frame.asking.queue_ms:  # each part starts its time again
+        if frame.asking is not None and frame.asking.queue_ms:  # each chunk restarts the timeout
             now = bus.loop.time()
             self.handling.until_s = now + frame.deadlines_ms[self.index] / 1000
             if now - self._told_s >= BEAT_S:
@@ -310,7 +317,7 @@ class JoiningStreamWriter(ReplyStreamWriter):
 
 
 class DiscardingStreamWriter(ReplyStreamWriter):
-    """To nobody: the message wanted no answer."""
+    """Discards the chunks, because the sender wants no reply."""
 
     async def _say_all(self, parts: AsyncIterator[Message]) -> None:
         async for _ in parts:
@@ -327,7 +334,7 @@ class DiscardingStreamWriter(ReplyStreamWriter):
 
 
 class StreamingContext(Context):
-    """The context of a request that is answered in parts."""
+    """The context of a request with a streaming reply."""
 
     __slots__ = ("speech",)
 
@@ -337,7 +344,7 @@ class StreamingContext(Context):
 
     def _remaining_s(self) -> float | None:
         handling = self.speech.handling
-        if handling.speech is self.speech and handling.until_s:  # the parts of a joined answer have moved it
+        if handling.speech is self.speech and handling.until_s:  # a joined reply has extended the deadline
             return handling.until_s - self.now()
         return super()._remaining_s()
 
@@ -345,7 +352,7 @@ class StreamingContext(Context):
 def writer_for(
     host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask
 ) -> ReplyStreamWriter:
-    """The way to answer that request. Raises `SchemaMismatch` if its requester can't have the answer."""
+    """Creates the writer for a request. Raises `SchemaMismatch` if the requester cannot receive a streaming reply."""
     frame = inbound.frame
     kind: type[ReplyStreamWriter]
     if not inbound.reply:
@@ -358,15 +365,18 @@ def writer_for(
         kind = JoiningStreamWriter
     else:
         name = f"{host.name}.{spec.name}"
-        raise SchemaMismatch(
-            f"{name} answers in parts: ask it by `stream` in place of `request`, with the present release of agentbus, "
-            "or give its @rpc a function join= that makes one answer of them"
+        # Older callers recognize this error by the words "ask it by `stream`".
+        error = SchemaMismatch(
+            f"{name} answers in parts: ask it by `stream` in place of `request`, with a current version of agentbus, "
+            "or give its @rpc a join= function that combines the chunks"
         )
+        error.needs_stream = True
+        raise error
     return kind(host, spec, inbound, index, handling)
 
 
 def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
-    """The handler of a method that answers in parts. It returns after the last one."""
+    """Wraps a generator method in a handler that returns after the last chunk."""
 
     async def handler(message: Message, ctx: Context) -> Any:
         outcome = method(message, ctx)
@@ -376,7 +386,7 @@ def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
             return outcome
         if not isinstance(ctx, StreamingContext):
             raise HandlerFailed(
-                "a middleware replaced the context: pass on the one that it gets", error_type="TypeError"
+                "a middleware replaced the context. Pass on the context that it receives.", error_type="TypeError"
             )
         return await ctx.speech.give(outcome)
 

@@ -1,11 +1,11 @@
-"""Subcontracting: a winner that is busy tries to have its job done by another agent, for less than it would cost itself
-now. `agentbus.agents._bidding_policies` has the formula for the payment.
+"""Subcontracting, in which a busy winner offers its job to other agents for less than its own current cost.
 
-Jobs are offered one after the other. The next one is offered when bidding for the last has closed, so that the agent
-that has taken one bids with its new cost. A job is offered again once, not a third time.
+Jobs are offered one at a time. The next job is offered when bidding for the previous one has closed, so that the agent
+that won it bids with its new cost. A job is subcontracted at most once. `agentbus.agents._bidding_policies` has the
+formula for the payment.
 
-Invariants: at most `WAITING` jobs wait to be offered, and the agent does the others itself. Each job is kept, passed on
-or answered with an error, whatever happens. The first buyer pays no more than its award said.
+Invariants: at most `WAITING` jobs wait to be offered, and the agent does any others itself. Every job is done here,
+passed on, or answered with an error. The original buyer never pays more than its award stated.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from ..messaging._inbound_message import Inbound
 from ._behavior_worker import answer
 
 WAITING = 1024
-"""Jobs that may wait to be offered again."""
+"""The number of jobs that may wait to be subcontracted."""
 
 
 class WonJob(NamedTuple):
@@ -42,9 +42,9 @@ class WonJob(NamedTuple):
         key: identifies the job.
         order: the job as a message for the mailbox.
         engagement: the state of its contract.
-        cost: the cost at the time of the bid, with the jobs that were still to be done.
-        weight: of the bid.
-        until_s: the time of the event loop at which the buyer stops waiting.
+        cost: the cost at the time of the bid, including the agent's unfinished jobs.
+        weight: the weight used for the bid.
+        until_s: the event loop time at which the buyer stops waiting.
     """
 
     key: JobKey
@@ -56,13 +56,13 @@ class WonJob(NamedTuple):
 
 
 class Subcontractor:
-    """The jobs of one behavior that are offered again.
+    """Offers the jobs of one busy behavior to other agents.
 
     Args:
-        host: the agent's side.
+        host: the running agent.
         spec: the behavior.
-        decide: the agent's present decision about a job.
-        keep: does the job here.
+        decide: returns the agent's current decision about a job.
+        keep: does a job on this agent.
     """
 
     __slots__ = ("_decide", "_host", "_keep", "_spec", "_turn", "tasks")
@@ -82,7 +82,7 @@ class Subcontractor:
         self.tasks: set[asyncio.Task[None]] = set()
 
     def take(self, won: WonJob) -> None:
-        """Keeps the job, passes it on or refuses it, as it comes now."""
+        """Starts a task that subcontracts the job, keeps it or refuses it."""
         if len(self.tasks) >= WAITING:
             self._keep(won)
             return
@@ -94,7 +94,7 @@ class Subcontractor:
         self.tasks.discard(task)
         engagement = won.engagement
         if task.cancelled() and not (engagement.cancelled or engagement.ended):
-            engagement.stop = None  # its agent is restarted, and does it then, or has gone, and the mailbox refuses it
+            engagement.stop = None  # a restarted agent does the job, and a stopped agent refuses it
             self._keep(won)
 
     async def _run(self, won: WonJob) -> None:
@@ -106,11 +106,11 @@ class Subcontractor:
             task.cancel()
 
         if not engagement.begin(stop, late=False):
-            return  # its caller has gone
+            return  # the buyer has stopped waiting
         try:
             deal = await self._offered(won)
         except asyncio.CancelledError:
-            if engagement.cancelled:  # by the buyer, which waits no longer
+            if engagement.cancelled:  # the buyer has cancelled the contract
                 engagement.end()
             raise
         except AgentBusError as error:
@@ -125,12 +125,15 @@ class Subcontractor:
             self._keep(won)
 
     async def _offered(self, won: WonJob) -> tuple[Deal[Message], float] | None:
-        """Offers the job. Returns the deal and the cost that the job would have had here; None if it is to be done
-        here. Raises `Refused` if neither this agent nor another can do it."""
+        """Offers the job to other agents. Returns the deal and the job's cost on this agent, or None if it must be done
+        here.
+
+        Raises `Refused` if neither this agent nor another one can do the job.
+        """
         host, contract = self._host, won.engagement.contract
         payload = won.order.frame.payloads[0]
         async with _ReleasableLock(self._turn) as turn:
-            # Step 1: what would the job cost here now? Others have been won since the bid.
+            # Step 1: compute the job's current cost, because the agent has won other jobs since its bid.
             now = self._decide(payload, contract.terms)
             if now.cost is None or invalid("the cost", now.cost):
                 raise now.refusal or Refused("it can't do this job any more")
@@ -143,7 +146,7 @@ class Subcontractor:
                 return None
             # Step 2: offer it to others, for less than that.
             frame = won.order.frame
-            worth = min(now.cost, contract.payment) if won.weight else now.cost  # one owner: money does not count
+            worth = min(now.cost, contract.payment) if won.weight else now.cost  # cooperative agents ignore the payment
             offer = Delegation(
                 host.port,
                 self._spec.type.FromString(payload),
@@ -183,7 +186,7 @@ class Subcontractor:
 
 
 class _ReleasableLock:
-    """Holds a lock until it is let go, within the block or at its end."""
+    """Holds a lock for an ``async with`` block, and allows releasing it before the block ends."""
 
     __slots__ = ("_held", "_lock")
 

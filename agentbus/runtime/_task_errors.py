@@ -14,8 +14,9 @@ def failure_of(raised: BaseException) -> Exception | None:
     """Classifies an exception that an agent's code has raised.
 
     Returns:
-        The exception itself; a `RuntimeError` in place of other `BaseException`s, such as the `CancelledError` of
-        another task; None if this task is being cancelled or the program ends: raise it again.
+        The exception itself if it is an `Exception`. None if this task is being cancelled or the program is exiting, in
+        which case the caller must raise it again. Otherwise a `RuntimeError`, for example for the `CancelledError` of
+        another task.
     """
     if isinstance(raised, Exception):
         return raised
@@ -25,7 +26,9 @@ def failure_of(raised: BaseException) -> Exception | None:
         task = asyncio.current_task()
         if task is None or task.cancelling():
             return None
-        failure = RuntimeError("a CancelledError that was not its own: it awaited a task that was cancelled elsewhere")
+        failure = RuntimeError(
+            "the handler got a CancelledError because it awaited a task that was cancelled elsewhere"
+        )
     else:
         failure = RuntimeError(f"{type(raised).__name__}: {said(raised)}")
     failure.__cause__ = raised
@@ -33,8 +36,9 @@ def failure_of(raised: BaseException) -> Exception | None:
 
 
 async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[asyncio.Task[None]]:
-    """Waits until cancelled tasks have ended, but for its own; their failures were reported where they happened.
-    Returns those that go on."""
+    """Waits for cancelled tasks other than the current one, and returns those that are still running. Their failures
+    have already been reported.
+    """
     waiting = [task for task in tasks if task is not asyncio.current_task()]
     if not waiting:
         return set()
@@ -43,8 +47,11 @@ async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[a
 
 
 def let_go(task: asyncio.Task[None]) -> None:
-    """Lets the program end although a task ignores its cancellation. `asyncio.run` would wait for it for ever. So would
-    Python, which throws such an exception into coroutines that it collects. A permanent reference prevents that."""
+    """Lets the program exit although a task ignores its cancellation.
+
+    `asyncio.run` would wait for the task forever. So would the garbage collector, which throws an exception into the
+    coroutines that it collects. A permanent reference prevents that.
+    """
     asyncio.tasks._unregister_task(task)  # pyright: ignore
     if sys.implementation.name == "cpython":
         import ctypes
@@ -53,13 +60,14 @@ def let_go(task: asyncio.Task[None]) -> None:
 
 
 async def call(act: Callable[[Context], Awaitable[None]], ctx: Context) -> None:
-    """Runs a tick or a hook. A `BaseException` of its own, such as a stray `CancelledError`, is raised as an
-    `Exception`."""
+    """Runs a tick or a hook. A stray `BaseException`, such as another task's `CancelledError`, is raised as an
+    `Exception`.
+    """
     await apart(lambda: act(ctx))
 
 
 async def apart(act: Callable[[], Awaitable[None]]) -> None:
-    """Does the same for a part of a method."""
+    """Like `call`, for a function without arguments."""
     try:
         await act()
     except BaseException as raised:

@@ -32,7 +32,7 @@ def portable(value: object, depth: int = 0) -> object:
 
 
 def dumps(value: object) -> bytes:
-    """Pickles a value."""
+    """Pickles a value with the highest protocol."""
     return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
 
 

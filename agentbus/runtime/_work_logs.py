@@ -21,7 +21,7 @@ from ._work_errors import dumps, portable
 
 
 class LogSettings(NamedTuple):
-    """How the node's process logs.
+    """The logging configuration of the node's process.
 
     Attributes:
         levels: the levels that are set, by logger name.
@@ -35,7 +35,7 @@ class LogSettings(NamedTuple):
 
 
 def log_settings() -> LogSettings:
-    """The present settings of this process."""
+    """Returns the current logging configuration of this process."""
     known = [logging.root, *logging.root.manager.loggerDict.copy().values()]
     loggers = [logger for logger in known if isinstance(logger, logging.Logger)]
     structlog = sys.modules.get("structlog")
@@ -65,7 +65,8 @@ def replay(payload: bytes) -> None:
 
 
 class LogForwarder:
-    """The side of the process. There is one for each process, and it takes over `logging.Logger.callHandlers`.
+    """Forwards the logs of a worker process. Each process has one instance, which replaces
+    `logging.Logger.callHandlers`.
 
     Args:
         send: sends an entry to the node. It raises `OSError` if the node has gone.
@@ -92,7 +93,7 @@ class LogForwarder:
         self._settings = settings
         if settings.structlog and not self._hooked:
             self._hooked = True
-            sys.meta_path.insert(0, _AfterImport("structlog", self._configure))  # importing it takes long
+            sys.meta_path.insert(0, _AfterImport("structlog", self._configure))  # importing it eagerly would be slow
         if settings.structlog and (structlog := sys.modules.get("structlog")) is not None:
             self._configure(structlog)
 

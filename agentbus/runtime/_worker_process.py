@@ -1,7 +1,7 @@
-"""A process for functions of `Context.work`, as the node sees it. It runs one function after the other.
+"""The node's handle for a worker process, which runs functions of `Context.work` one at a time.
 
-It is started afresh, not forked: threads and event loops do not survive a fork. It ends when its node lets it go, and
-when its node's process ends in whatever way.
+The process is spawned, not forked, because threads and event loops do not survive a fork. It ends when the node
+releases it, or when the node's process ends for any reason.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from ._work_logs import log_settings, replay
 from ._worker_process_main import GRACE_S, RESULT, SIGNALS, Result
 
 LOOK_S = 1.0
-"""Seconds between two looks at whether the process still runs."""
+"""Seconds between two checks that the process is still running."""
 
 
 def packed(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> bytes:
-    """The function and its arguments for a process. Raises `TypeError` if they can't be sent to one."""
+    """Pickles a function and its arguments. Raises `TypeError` if they cannot be sent to a process."""
     head = pickle.dumps((name, log_settings()))
     try:
         return head + pickle.dumps((function, args), pickle.HIGHEST_PROTOCOL)
@@ -39,7 +39,7 @@ def packed(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> by
 
 
 class WorkerProcess:
-    """One process. It starts with its first function."""
+    """A worker process, which is started when it gets its first function."""
 
     def __init__(self) -> None:
         self._ours, self._theirs = socket.socketpair()
@@ -48,11 +48,11 @@ class WorkerProcess:
 
     @property
     def alive(self) -> bool:
-        """Whether it can run another function."""
+        """Whether the process can run another function."""
         return self._process is not None and self._process.poll() is None
 
     def run(self, name: str, payload: bytes) -> Result:
-        """Runs a packed function there; waits for it. For a thread of its own.
+        """Runs a pickled function in the process and waits for the result. It blocks, so call it in a thread.
 
         Raises:
             ChildProcessError: the process has ended before the function.
@@ -70,24 +70,27 @@ class WorkerProcess:
         status = self._end()
         how = f"by {signal.Signals(-status).name}" if status < 0 else f"with status {status}"
         remedy = (
-            "if memory ran out, give it less at once" if status == -signal.SIGKILL else "see what it wrote to stderr"
+            "if memory ran out, pass it less data at once"
+            if status == -signal.SIGKILL
+            else "see what it wrote to stderr"
         )
         raise ChildProcessError(f"the process that ran {name} has ended {how} before the function: {remedy}")
 
     def interrupt(self) -> None:
-        """Ends it, and the function that it runs. Does not wait."""
+        """Makes the process end, even if a function is running. Does not wait."""
         with suppress(OSError):
             self._ours.shutdown(socket.SHUT_RDWR)
 
     def let_go(self) -> None:
-        """Ends an idle process, unless it has ended."""
+        """Ends an idle process in the background. A second call does nothing."""
         if self._ours.fileno() < 0:
             return
         self.interrupt()
         threading.Thread(target=self._end, name="end of a process", daemon=True).start()
 
     def _start(self) -> subprocess.Popen[bytes]:
-        # The new process begins with the mask of this thread, so a signal that comes before its handlers has to wait.
+        # The new process inherits this thread's signal mask, so signals stay blocked until it has installed its
+        # handlers.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         try:
             theirs = self._theirs.fileno()
@@ -103,7 +106,7 @@ class WorkerProcess:
         return process
 
     def _end(self) -> int:
-        """Waits for its end; its status."""
+        """Ends the process, waits for it, and returns its exit status."""
         self.interrupt()
         for end in (self._ours, self._theirs, self._pipe):
             end.close()
@@ -118,7 +121,7 @@ class WorkerProcess:
 
 
 def _main_module() -> dict[str, str]:
-    """How a process finds the program's main module, in the words of `multiprocessing.spawn`."""
+    """Describes the program's main module in the format of `multiprocessing.spawn`."""
     main = sys.modules["__main__"]
     name = getattr(getattr(main, "__spec__", None), "name", None)
     if name is not None:

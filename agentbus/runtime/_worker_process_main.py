@@ -1,14 +1,14 @@
-"""The program of a process that runs functions of `Context.work`. Started as a file, with a socket's number.
+"""The program of a worker process for `Context.work`. It is started as a file, with a socket descriptor as its
+argument.
 
-It first gets the paths of the program that started it, then one function after the other. It ends when the other side
-of its socket is gone: a running function is interrupted by `SystemExit`, so that its `finally` blocks run.
+It first receives the import paths of its parent, and then one function after another. Each message to the node starts
+with `LOG` or `RESULT`. The process ends when the node closes the socket. A running function is then interrupted by
+`SystemExit`, so that its `finally` blocks run.
 
-SIGINT and SIGTERM reach all processes of a terminal or a service at once. This one ignores them, so that running
+SIGINT and SIGTERM reach all processes of a terminal or a service at once. This process ignores them, so that running
 handlers can finish while their node stops.
 
-Each message to the node starts with `LOG` or `RESULT`.
-
-Only the standard library is imported at first, because agentbus may be found only by the paths of the program.
+Only the standard library is imported at first, because agentbus may be found only on the parent's import paths.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ GRACE_S = 1.0
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 Result = tuple[Any, BaseException | None]
-"""What a function returned, or what it raised."""
+"""The return value and the exception of a function."""
 
 
 def result_of(function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
-    """Calls a function. The values of a generator come as a list, so that they are computed here."""
+    """Calls a function. The values of a generator are collected in a list, so that they are computed here."""
     try:
         value = function(*args)
         if isinstance(value, GeneratorType):
             value = list(cast("Iterable[Any]", value))
         elif isinstance(value, CoroutineType):
             cast("CoroutineType[Any, Any, Any]", value).close()
-            raise TypeError("the function of ctx.work has returned a coroutine: await that in place of ctx.work")
-    except (SystemExit, KeyboardInterrupt) as ending:  # raised in the handler, it would end the node's event loop
+            raise TypeError("the function of ctx.work has returned a coroutine: await it directly, without ctx.work")
+    except (SystemExit, KeyboardInterrupt) as ending:  # these would end the node's event loop
         what = f"called sys.exit({ending.code!r})" if isinstance(ending, SystemExit) else "raised KeyboardInterrupt"
         error = RuntimeError(f"the function of ctx.work {what}")
         error.__cause__ = ending
@@ -61,7 +61,7 @@ def result_of(function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
 
 
 class _MainUnpickler(pickle.Unpickler):
-    """Imports the program's main module only when a function or value is from there."""
+    """An unpickler that imports the program's main module only if a function or value comes from it."""
 
     def __init__(self, source: io.BytesIO, main: dict[str, str]) -> None:
         super().__init__(source)
@@ -75,8 +75,11 @@ class _MainUnpickler(pickle.Unpickler):
 
 
 def _import_main(main: dict[str, str]) -> None:
-    """Imports the main module as `multiprocessing` does. It happens within an event loop, so that a program without
-    the usual guard can't start its agents a second time."""
+    """Imports the main module as `multiprocessing` does.
+
+    The import runs inside an event loop, so that a program without a ``__main__`` guard cannot start its agents a
+    second time.
+    """
     import asyncio
     from multiprocessing import spawn
 
@@ -87,13 +90,14 @@ def _import_main(main: dict[str, str]) -> None:
         asyncio.run(load())
     except BaseException as error:
         raise ImportError(
-            f"the main module can't be imported in a process of ctx.work ({type(error).__name__}: {error}): begin what "
-            "starts the program by `if __name__ == '__main__':`, or put the function into a module of its own"
+            f"the main module can't be imported in a process of ctx.work ({type(error).__name__}: {error}). "
+            "Guard the code that starts the program with `if __name__ == '__main__':`, "
+            "or put the function into a module of its own"
         ) from error
 
 
 def _answer(payload: bytes, main: dict[str, str], logs: LogForwarder) -> bytes:
-    """Runs a pickled function; the pickled result."""
+    """Runs a pickled function and returns the pickled result."""
     source = io.BytesIO(payload)
     name, settings = pickle.load(source)
     logs.apply(settings)
@@ -128,7 +132,7 @@ def _packed(error: BaseException) -> bytes:
 
 
 class _NodeChannel:
-    """The other side of the socket, read by a thread of its own."""
+    """The socket to the node, which a separate thread reads."""
 
     def __init__(self, pipe: Connection) -> None:
         self.pipe = pipe
@@ -142,7 +146,7 @@ class _NodeChannel:
             self.pipe.send_bytes(kind + payload)
 
     def read(self) -> None:
-        """Takes functions until the other side is gone, then ends this process."""
+        """Receives functions until the node closes the socket, and then ends this process."""
         with suppress(EOFError, OSError):
             while True:
                 self.asked.put(self.pipe.recv_bytes())
@@ -154,19 +158,19 @@ class _NodeChannel:
         os._exit(1)
 
     def heard(self, *_: object) -> None:
-        """Handles a signal."""
+        """Handles a signal, which is ignored unless the node is gone."""
         if self.gone:
             raise SystemExit
 
 
 def _default_signals() -> None:
-    """For processes that a function forks."""
+    """Restores the default signal handlers in a process that a function forks."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def main() -> None:
-    """Runs functions until nobody asks any more."""
+    """Runs functions until the node closes the socket."""
     from multiprocessing.connection import Connection
 
     pipe = Connection(int(sys.argv[1]))
@@ -174,7 +178,7 @@ def main() -> None:
     for number in SIGNALS:
         signal.signal(number, asker.heard)
     os.register_at_fork(after_in_child=_default_signals)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)  # they waited since before this program began
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)  # the parent blocked them before starting us
     with suppress(EOFError, OSError):
         sys.path[:], sys.argv, main_module = pickle.loads(pipe.recv_bytes())
         threading.Thread(target=asker.read, name="asker", daemon=True).start()
