@@ -74,7 +74,7 @@ def test_an_old_python() -> None:
         (
             "@rpc('Ask', 'Ask')",
             "async def f(self, ask, ctx)",
-            "'Ask' is a text, not a message class: write Ask without",
+            "'Ask' is a string, not a message class: write Ask without",
         ),
         ("@rpc(str, str)", "async def f(self, ask, ctx)", f"write {STRING}, or declare one, as `class Ask(Message,"),
         ("@rpc(Ask, dict)", "async def f(self, ask, ctx)", "declare one, as `class Ask(Message, package="),

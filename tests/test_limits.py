@@ -101,7 +101,7 @@ def test_a_durable_behavior_has_no_rate() -> None:
     async def hear(self: Agent, message: StringValue, ctx: Context) -> None: ...
 
     mark = on(StringValue, durable="late", rate=Rate(per_s=1.0))
-    with pytest.raises(DefinitionError, match="leave rate= out"):
+    with pytest.raises(DefinitionError, match="rate= does not apply"):
         mark(hear)
 
 

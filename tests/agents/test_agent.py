@@ -125,7 +125,7 @@ async def test_an_attribute_named_behaviors_is_the_agents_own() -> None:
 
 
 def test_a_class_attribute_named_behaviors_is_an_error() -> None:
-    with pytest.raises(DefinitionError, match="take another name"):
+    with pytest.raises(DefinitionError, match="Rename your attribute"):
         type("Dog", (Agent,), {"behaviors": ["walk"]})
 
 

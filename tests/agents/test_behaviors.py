@@ -178,7 +178,7 @@ TICK = "async def name(self, ctx) -> None"
         (lambda: on(Reading, queue="a b")(fresh()), "queue 'a b' is not allowed"),
         (lambda: on(Reading, durable="a.b")(fresh()), "durable 'a.b' is not allowed"),
         (lambda: on(Reading, durable="")(fresh()), "durable '' is not allowed"),
-        (lambda: on(Reading, durable="a", queue="b")(fresh()), "leave queue= out"),
+        (lambda: on(Reading, durable="a", queue="b")(fresh()), "Remove queue="),
         (lambda: on(Reading, durable="a", overflow="reject")(fresh()), "a durable behavior blocks"),
         (lambda: on(Reading, overflow="block")(fresh()), "a durable behavior blocks, a live one"),
         (lambda: on(Reading, overflow="explode")(fresh()), "overflow='explode': use 'reject' or 'drop_oldest'"),
@@ -195,7 +195,7 @@ TICK = "async def name(self, ctx) -> None"
         (lambda: rpc(TargetRequest, TargetReply, overflow="block")(fresh()), "use 'reject' or 'drop_oldest'"),
         (lambda: rpc(TargetRequest, TargetReply, mailbox=0)(fresh()), "mailbox=0: use a whole number from 1"),
         (lambda: rpc(TargetRequest, TargetReply, rate=3)(fresh()), "@rpc at coroutine: rate=3: write rate=Rate(...)"),
-        (lambda: rpc(TargetRequest, TargetReply, middleware=[3])(fresh()), "@rpc at coroutine: 3 is no middleware"),
+        (lambda: rpc(TargetRequest, TargetReply, middleware=[3])(fresh()), "@rpc at coroutine: 3 is not a middleware"),
         (
             lambda: rpc(TargetRequest, TargetReply)(on(TargetRequest)(fresh())),
             "it is an @on already: write two methods",

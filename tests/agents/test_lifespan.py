@@ -48,7 +48,7 @@ def test_both_forms_are_collected_in_order_and_inherited() -> None:
     [
         (lambda: lifespan(blocking), "not a coroutine: write `async def name\\(self, ctx\\): open"),  # type: ignore
         (lambda: lifespan(without_context), "takes \\(self\\): write `async def"),  # type: ignore
-        (lambda: lifespan(asynccontextmanager(generator)), "leave @asynccontextmanager out"),  # type: ignore
+        (lambda: lifespan(asynccontextmanager(generator)), "@asynccontextmanager is not needed"),  # type: ignore
         (lifespan, "write @lifespan without brackets"),  # type: ignore
         (lambda: lifespan(on_start(nothing)), "another behavior already: write two methods"),
         (lambda: on_start(generator), "it has a `yield`: write @lifespan in place of @on_start"),  # type: ignore

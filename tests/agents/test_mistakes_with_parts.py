@@ -74,7 +74,7 @@ async def test_a_missing_argument_is_named_with_the_method_that_was_called(
         ({"to": "writer", "timeout": 5}, "unknown argument timeout: did you mean 'timeout_s'?"),
         ({"to": "writer", "idle": 5}, "unknown argument idle: did you mean 'idle_s'?"),
         ({"to": "writer", "zebra": 5}, "unknown argument zebra: use award, budget, idle_s, timeout_s, to"),
-        ({"to": "writer", "deadline_s": 5}, "deadline_s= is for jobs: write award=lowest_bid(), too"),
+        ({"to": "writer", "deadline_s": 5}, "deadline_s= is only for jobs. Add award=lowest_bid()"),
         ({"to": "writer", "award": lowest_bid()}, "award= chooses the agent: write it without to="),
     ],
 )
@@ -212,7 +212,7 @@ def test_a_call_after_the_answer_says_whose_time_is_over(verb: str) -> None:
         await node.request(COUNT, Int64Value, to="slow", timeout_s=2.0)
         await sim.sleep(3.0)
         kind = StorageFailed if verb == "publish durable" else DeadlineExceeded
-        with pytest.raises(kind, match=r"own deadline has passed \(ctx.deadline_s\): work after the ans"):
+        with pytest.raises(kind, match=r"own deadline has passed \(ctx.deadline_s\). For work after the reply"):
             await LATER[verb](slow.kept)
 
     Simulation().run(scenario)

@@ -109,7 +109,7 @@ async def test_a_node_that_has_stopped_says_so_after_many_events(broker: NatsSer
     async with Node(broker.url) as node:
         await node.publish(Int64Value(), durable=True)
         node.bus.transport.together(f"{LOG}.a").crowded = True
-    with pytest.raises(Closed, match="make and start a new one"):
+    with pytest.raises(Closed, match="create and start a new one"):
         await node.publish(Int64Value(), durable=True)
 
 

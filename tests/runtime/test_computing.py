@@ -79,7 +79,7 @@ async def test_contextvars_are_copied_into_the_thread(url: str) -> None:
     [
         (functions.asynchronous, (), False, r"asynchronous is async, .*: write `await asynchronous\(\.\.\.\)`"),
         (partial(functions.asynchronous), (), True, "asynchronous is async"),
-        (lambda *_: functions.asynchronous(), (), False, "returned a coroutine: await that"),
+        (lambda *_: functions.asynchronous(), (), False, "returned a coroutine: await it directly"),
         (9.0, (), False, "not a float: write `ctx.work"),
         (lambda: 1, (), True, "<lambda> can't be sent to a process: .*: give .* a function from the top of a module"),
         (functions.square, (threading.Lock(),), True, "square can't be sent to a process: .*lock"),
@@ -198,7 +198,7 @@ def test_a_call_waits_until_the_deadline_of_its_request_and_is_refused_then() ->
         node = await sim.node("a", agents=[worker])
         first = asyncio.create_task(worker.ctx.work(functions.square, 1.0, takes_s=10.0))
         began = sim.now()
-        with pytest.raises(Busy, match=r"'worker' runs as many functions of ctx.work as it may \(1\)"):
+        with pytest.raises(Busy, match=r"'worker' has reached its limit of functions in ctx.work \(1\)"):
             await node.request(ASK, StringValue, to="worker", timeout_s=3.0)
         assert sim.now() - began == pytest.approx(3.0, abs=0.1)
         await first
@@ -334,7 +334,7 @@ asyncio.run(main())
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     run = partial(subprocess.run, capture_output=True, text=True, env=environment, timeout=60.0)
     told = run([sys.executable, str(script)])
-    assert "begin what starts the program by `if __name__ == '__main__':`" in told.stdout
+    assert "Guard the code that starts the program with `if __name__ == '__main__':`" in told.stdout
     script.write_text(
         script.read_text().replace("asyncio.run(main())", "if __name__ == '__main__': asyncio.run(main())")
     )

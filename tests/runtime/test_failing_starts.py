@@ -54,7 +54,7 @@ async def test_a_node_whose_agent_cannot_start_does_not_start(url: str) -> None:
     node = Node(url, agents={"s": Hopeless([ValueError("x")] * 9, [])})
     with pytest.raises(AgentStopped, match="agent 's' could not start"):
         await node.start()
-    with pytest.raises(Closed, match="make a new one"):
+    with pytest.raises(Closed, match="Create a new node"):
         await node.start()
 
 

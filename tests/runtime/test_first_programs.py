@@ -58,7 +58,7 @@ def a_node(agents: Any) -> Node:
         (lambda: Node(3), "url=3 is not a text"),
         (lambda: Node("embedded://", name=3), "node 3 is not a text: write '3'"),
         (lambda: Node("embedded://", middleware=repr), "write middleware=(repr,)"),
-        (lambda: Node("embedded://", middleware=[3]), "Node: 3 is no middleware"),
+        (lambda: Node("embedded://", middleware=[3]), "Node: 3 is not a middleware"),
     ],
 )
 def test_agents_are_passed_as_instances_by_name(make: Callable[[], object], text: str) -> None:
@@ -102,7 +102,7 @@ async def ask(verb: str, node: Node) -> object:
 @pytest.mark.parametrize("verb", ASK)
 async def test_a_node_is_started_first(verb: str) -> None:
     node = a_node([Shop()])
-    with pytest.raises(Closed, match="is not running: start it first, by `async with`"):
+    with pytest.raises(Closed, match="is not running: start it first with `async with`"):
         await ask(verb, node)
     with pytest.raises(Closed, match="start it first"):
         node.statistics()
@@ -114,7 +114,7 @@ async def test_a_node_that_was_stopped_is_not_used_again() -> None:
     async with a_node([Shop()]) as node:
         with pytest.raises(AgentNotFound, match="no agent 'Shop': its agents are 'shop'"):
             node.info("Shop")
-    with pytest.raises(Closed, match="is not running: it was stopped, so make and start a new one"):
+    with pytest.raises(Closed, match="is not running: it was stopped, so create and start a new one"):
         await node.publish(StringValue())
 
 
@@ -153,7 +153,7 @@ async def test_a_node_is_changed_and_stopped_from_another_threads_loop(url: str)
             assert await node.request(StringValue(value="x"), StringValue, to="other") == StringValue(value="x")
             await node.remove("shop")
             assert list(node.cells) == ["other"]
-            with pytest.raises(Closed, match="start and run it in one"):
+            with pytest.raises(Closed, match="Start and run it in the same loop"):
                 await node.run()
             await node.stop()
 

@@ -231,7 +231,7 @@ async def test_awaiting_what_somebody_else_cancelled_is_a_failure_and_leaves_nob
         with suppress(HandlerFailed):
             await node.request(say("fail"), StringValue, to="a")
         if where == "ask":
-            with pytest.raises(HandlerFailed, match="CancelledError that was not its own"):
+            with pytest.raises(HandlerFailed, match="task that was cancelled elsewhere"):
                 await node.request(say("x"), StringValue, to="a")
         else:
             assert await node.request(say("x"), StringValue, to="a") == say("x")

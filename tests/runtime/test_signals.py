@@ -105,7 +105,7 @@ def test_a_forked_process_is_told_that_the_node_is_its_parents() -> None:
 
             def refused() -> bool:
                 for ask in (node.publish, node.send, partial(node.request, reply=StringValue), node.gather):
-                    with pytest.raises(Closed, match="one in each forked process"):
+                    with pytest.raises(Closed, match="a node in each forked process"):
                         ask(StringValue())
                 return True
 

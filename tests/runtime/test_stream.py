@@ -225,7 +225,7 @@ async def test_a_request_gets_the_joined_parts(url: str) -> None:
         assert (await node.request(Joining.write, Int64Value(value=3), to="joining")).value == "0 1 2 "
         async with node.stream(Joining.write, Int64Value(value=3), to="joining") as answer:
             assert [part.value async for part in answer] == ["0 ", "1 ", "2 "]
-        with pytest.raises(PayloadTooLarge, match="ask for its parts, by `stream`"):
+        with pytest.raises(PayloadTooLarge, match="Read it with `stream`"):
             await node.request(StringValue(), StringValue, to="joining")
 
 
@@ -439,7 +439,7 @@ async def test_wrong_arguments_are_told_at_once(url: str) -> None:
         answer = node.stream(Int64Value(), StringValue, to="writer")
         with pytest.raises(AgentBusError, match="within its block"):
             await anext(answer)
-    with pytest.raises(DefinitionError, match="this method yields none"):
+    with pytest.raises(DefinitionError, match="this method does not yield"):
 
         class Wrong(Agent):
             @rpc(StringValue, StringValue, join=joined)

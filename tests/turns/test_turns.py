@@ -259,7 +259,7 @@ def test_only_answers_in_parts_are_durable() -> None:
     async def in_parts(self: Agent, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         yield Part(text="")
 
-    with pytest.raises(DefinitionError, match="yields none"):
+    with pytest.raises(DefinitionError, match="does not yield"):
         rpc(Ask, Part, durable=True)(whole_answer)
     with pytest.raises(DefinitionError, match="durable='id': write a function"):
         rpc(Ask, Part, durable="id")(in_parts)  # type: ignore[arg-type]  # pyright: ignore

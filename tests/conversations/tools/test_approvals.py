@@ -380,5 +380,5 @@ def test_other_desks_and_none() -> None:
 def test_the_approval_is_checked_when_the_tool_is_written() -> None:
     with pytest.raises(DefinitionError, match="approval"):
         tool(approval="pay ments")
-    with pytest.raises(DefinitionError, match="write approval="):
+    with pytest.raises(DefinitionError, match="approval="):
         tool(when=bool)

@@ -182,7 +182,7 @@ def test_agents_without_tools_get_no_behavior_and_names_can_not_clash() -> None:
 
     assert Plain.behaviors.rpc == ()
     assert More.behaviors.rpc == Library.behaviors.rpc
-    with pytest.raises(DefinitionError, match="take another"):
+    with pytest.raises(DefinitionError, match="Rename it"):
 
         class Clashing(Agent):  # pyright: ignore[reportUnusedClass]
             @tool

@@ -144,7 +144,7 @@ async def later(_: Reading) -> bool:
 @pytest.mark.parametrize(
     ("options", "says"),
     [
-        ({"when": bool}, "write approval='payments'"),
+        ({"when": bool}, "such as approval='payments'"),
         ({"approval": "heat", "when": True}, "not async"),
         ({"approval": "heat", "when": later}, "not async"),
         ({"approval": "two_of.chair"}, "two or more"),

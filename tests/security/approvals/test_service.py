@@ -187,7 +187,7 @@ def test_a_node_without_a_desk_does_not_start() -> None:
         with pytest.raises(ConfigurationError, match=r"payments.*add agentbus.security.approvals.Approvals"):
             await sim.node("shop", agents=[Till()])
         late = await sim.node("late")
-        with pytest.raises(ConfigurationError, match=r"till.*has no desk"):
+        with pytest.raises(ConfigurationError, match=r"till.*has no approvals agent"):
             await late.add(Till())
         await late.add(desk())
         await late.add(Till())
@@ -353,7 +353,7 @@ def test_mailbox_and_desk_are_bounded() -> None:
             await mine[3]
         theirs = [asyncio.create_task(call(other)) for _ in range(2)]
         await sim.sleep(1)
-        with pytest.raises(Busy, match="4 calls wait already"):
+        with pytest.raises(Busy, match="4 calls are already waiting"):
             await theirs[1]
         rest = await asyncio.gather(*mine[:3], theirs[0], return_exceptions=True)
         assert all(isinstance(error, DeadlineExceeded) for error in rest)

@@ -68,6 +68,6 @@ async def test_a_member_that_gives_something_back_is_refused(world: World) -> No
         await till.publish(again, topic="orders--google-protobuf-StringValue", durable=True)
         await until(lambda: host.agent_statistics("shop").behaviors["pack"].dead_lettered == 1)
         (letter,) = await desk.dead_letters.ls()
-        assert "till is no operator" in letter.reason
+        assert "till is not an operator" in letter.reason
         assert RETURNED.replace(".", "-") in letter.subject
         assert len(shop.packed) == 1

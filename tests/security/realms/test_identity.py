@@ -28,7 +28,7 @@ from .world import World
 def test_a_node_is_its_identity(world: World) -> None:
     identity = world.identity("hall")
     for wrong in ({"realm": "elsewhere"}, {"name": "another"}):
-        with pytest.raises(ConfigurationError, match="this identity is that of node 'hall' of realm 'plant'"):
+        with pytest.raises(ConfigurationError, match="this identity belongs to node 'hall' of realm 'plant'"):
             Node(identity=identity, **wrong)  # type: ignore[arg-type]
 
 
