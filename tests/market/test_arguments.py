@@ -144,7 +144,7 @@ def test_a_bidder_may_answer_with_numpys_numbers() -> None:
 def test_an_event_of_another_kind_of_auction_is_refused(machine: Any, event: Any, known: str) -> None:
     refusal = refused(machine, event)
     assert (refusal.party, refusal.reason) == ("anna", Reason.WRONG_EVENT)
-    assert refusal.text == f"no {type(event).__name__} in this kind of auction: it takes {known}"
+    assert refusal.text == f"this kind of auction does not accept {type(event).__name__}. It takes {known}"
 
 
 @pytest.mark.parametrize(

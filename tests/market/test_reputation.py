@@ -136,11 +136,11 @@ def test_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("agentbus.market._reputation.MAX_OPINIONS", 2)
     ours = reputation()
     ours.meet(["a", "b"])
-    with pytest.raises(ConfigurationError, match="agents are known"):
+    with pytest.raises(ConfigurationError, match="agents is reached"):
         ours.record("p", "c", 1.0, 0.0)
     ours.record("p", "a", 1.0, 0.0)
     ours.record("p", "b", 1.0, 0.0)
-    with pytest.raises(ConfigurationError, match="opinions are kept"):
+    with pytest.raises(ConfigurationError, match="opinions is reached"):
         ours.record("a", "b", 1.0, 0.0)
     ours.forget("b")
     ours.record("a", "p", 1.0, 0.0)

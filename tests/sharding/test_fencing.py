@@ -108,9 +108,9 @@ async def test_a_job_with_fewer_shards_than_its_inputs_is_refused(url: str) -> N
     fewer = ShardJob(name="chain", shards=1)
     async with Node(url, name="feeder") as feeder:
         await feed(feeder.transport, batches(8, JOB), JOB)
-        with pytest.raises(ConfigurationError, match="was begun with 2 shards or more, not 1"):
+        with pytest.raises(ConfigurationError, match="was started with 2 shards or more, not 1"):
             await collect(feeder.transport, fewer)
-        with pytest.raises(AgentStopped, match="was begun with 2 shards or more, not 1"):
+        with pytest.raises(AgentStopped, match="was started with 2 shards or more, not 1"):
             await Node(url, agents={"w1": Chain(fewer, config=CONFIG)}).start()
         with pytest.raises(ConfigurationError, match="has shards 0 to 0, no shard 1"):
             await Journal(feeder.transport, "default", fewer).put(1, b"", message_id="x")

@@ -103,7 +103,7 @@ async def test_an_answer_is_read_from_any_part_on(url: str) -> None:
             async with other.follow(answer.id, Part, after=after) as again:
                 for _ in parts[after:]:
                     got.append((await anext(again)).text)
-                with pytest.raises(HandlerFailed, match="can't keep what it returned, object"):
+                with pytest.raises(HandlerFailed, match="cannot be stored: object"):
                     await anext(again)
             assert got == parts[after:]
 

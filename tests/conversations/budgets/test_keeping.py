@@ -107,7 +107,7 @@ def test_without_its_keeper_a_budget_pays_for_nothing_until_the_keeper_is_back()
         assert await waiting
         assert await settled(sim, long) == {"trip": 2}
         sim.freeze("one")
-        with pytest.raises(StorageFailed, match="budget 'trip': its account did not come in time"):
+        with pytest.raises(StorageFailed, match="budget 'trip': its account could not be read in time"):
             await spend(middle, None, 1)
         assert 29.0 < sim.now() < 30.0
         sim.thaw("one")
@@ -166,13 +166,13 @@ def test_a_payment_that_its_owner_has_not_signed_pays_for_nothing() -> None:
             except Unauthorized as error:
                 return str(error)
 
-        refused = "it does not pay for this, as node 'one' has not signed that with its present key"
+        refused = "does not pay for this call, because node 'one' has not signed the payment with its current key"
         assert await pays(trip) is True, "whoever is paid may have others work for it"
         assert await pays(trip, name="purse") == f"budget 'purse' of 'owner': {refused}"
         assert await pays(trip, name="turns", turn="t") == f"budget 'turns' of 'owner': {refused}"
         assert await pays(trip, since_s=2**40) == f"budget 'trip' of 'owner': {refused}"
         assert await pays(trip, signature=bytes(64)) == f"budget 'trip' of 'owner': {refused}"
-        assert "'owner' has not signed that" in str(await pays(trip, signature=b""))
+        assert "'owner' has not signed the payment" in str(await pays(trip, signature=b""))
         assert await pays(turns) is True
         assert await pays(turns) is False, "a copy pays for the same turn"
         assert await pays(turns, turn="another") == f"budget 'turns' of 'owner': {refused}"
@@ -199,5 +199,5 @@ def test_a_payment_ends_when_its_account_may_have_been_forgotten() -> None:
         signer.check_time(signed, terms)
         clock.now += 3600
         signer.check(signed, terms)
-        with pytest.raises(Unauthorized, match=f"it was set {days} days ago or before"):
+        with pytest.raises(Unauthorized, match=f"was signed {days} days ago or earlier"):
             signer.check_time(signed, terms)

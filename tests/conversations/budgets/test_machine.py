@@ -84,7 +84,7 @@ def test_a_keeper_stores_only_what_a_node_may_change() -> None:
         replace(before, holds=(other, mine, Hold("a/2", "b", 1))),
         replace(before, holds=(other, mine, Hold("b/2", "a", 1))),
     ):
-        with pytest.raises(ValueError, match=r"it changes what others|it takes back"):
+        with pytest.raises(ValueError, match=r"it changes the reservations|it reduces"):
             allowed(before, untrue, 10, "b")
     with pytest.raises(OverflowError):
         allowed(before, replace(more, spent=5), 10, "b")

@@ -103,5 +103,5 @@ async def test_a_node_that_does_not_declare_its_budget_can_not_pay(tmp_path: Pat
             await declare(desk, Budget("trip", calls=5))
             assert await desk.request(Ask(text="a"), Part, to="clerk", budget="trip")
         async with Node(identity=identity) as desk:
-            with pytest.raises(Unauthorized, match="has to `declare` it when it starts"):
+            with pytest.raises(Unauthorized, match="must `declare` it when it starts"):
                 await desk.request(Ask(text="a"), Part, to="clerk", budget="trip")

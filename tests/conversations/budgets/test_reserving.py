@@ -234,8 +234,8 @@ def test_without_a_link_only_calls_that_fit_are_made() -> None:
 @pytest.mark.parametrize(
     ("limits", "text"),
     [
-        ({}, "give one limit"),
-        ({"cents": 1, "calls": 1}, "give one limit"),
+        ({}, "needs exactly one limit"),
+        ({"cents": 1, "calls": 1}, "needs exactly one limit"),
         ({"cents": -1}, "cents=-1"),
         ({"cents": 0.000_000_1}, "millionths of a cent"),
         ({"tokens": 1.5}, "a whole number"),
@@ -256,5 +256,5 @@ def test_cents_are_counted_exactly() -> None:
     assert repr(Budget("b", cents=0.1)) == "Budget('b', cents=0.1)"
     with pytest.raises(ConfigurationError, match="the model has no price"):
         cost("cents", ONE, None, "b")
-    with pytest.raises(ConfigurationError, match="write amounts from 0"):
+    with pytest.raises(ConfigurationError, match="amounts of 0 or more"):
         cost("cents", ONE, (-1, 1), "b")

@@ -59,7 +59,7 @@ def test_assembly_takes_the_last_usage() -> None:
 
 @pytest.mark.parametrize("delta", [{"content": 5}, {"content": ["Hi"]}, "Hi", {"tool_calls": ["f"]}])
 def test_assembly_reports_what_is_in_no_known_form(delta: object) -> None:
-    with pytest.raises(AnswerBroken, match="no piece of a chat completion"):
+    with pytest.raises(AnswerBroken, match="invalid chat completion chunk"):
         assembled(delta)
 
 

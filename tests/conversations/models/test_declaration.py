@@ -20,9 +20,9 @@ from .asking import KEY, answer
     ("arguments", "told"),
     [
         ({"name_or_function": 5}, "the model's name, or a function"),
-        ({"rate": 5}, "write rate=Rate"),
+        ({"rate": 5}, "Write rate=Rate"),
         ({"url": "localhost:11434"}, "http://localhost:11434/v1"),
-        ({"record": "a", "replay": "b"}, "records or replays"),
+        ({"record": "a", "replay": "b"}, "both record and replay"),
     ],
 )
 def test_model_refuses_what_cannot_work_when_it_is_declared(arguments: dict[str, Any], told: str) -> None:

@@ -100,7 +100,8 @@ async def test_openai_does_not_wait_for_longer_than_two_minutes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "told"), [(401, "401"), (404, "is there a model 'any', and does the URL end"), (400, "a scripted fault")]
+    ("status", "told"),
+    [(401, "401"), (404, "the server has a model 'any', and that the URL"), (400, "a scripted fault")],
 )
 async def test_openai_reports_a_refusal_at_once(status: int, told: str) -> None:
     async with served(lambda messages, tools: Fault(status=status)) as (server, model):
@@ -205,7 +206,7 @@ async def test_openai_takes_url_and_key_of_the_environment(monkeypatch: pytest.M
 
 @pytest.mark.parametrize(
     ("name", "key", "told"),
-    [("gpt-x", "", "set OPENAI_API_KEY"), ("", KEY, "has no name"), ("gpt-x", "sk-“1”", "characters that no key has")],
+    [("gpt-x", "", "Set OPENAI_API_KEY"), ("", KEY, "has no name"), ("gpt-x", "sk-“1”", "invalid characters")],
 )
 async def test_openai_says_what_to_set_before_anything_is_sent(
     name: str, key: str, told: str, monkeypatch: pytest.MonkeyPatch
@@ -218,7 +219,7 @@ async def test_openai_says_what_to_set_before_anything_is_sent(
 
 @pytest.mark.parametrize(
     ("url", "told"),
-    [("http://h:99999/v1", "the port of the model's URL"), ("http://h:x/v1", "the port of"), ("h:1", "URL can't work")],
+    [("http://h:99999/v1", "the port of the model's URL"), ("http://h:x/v1", "the port of"), ("h:1", "URL is invalid")],
 )
 async def test_a_url_that_cannot_be_is_refused_at_once(url: str, told: str) -> None:
     with pytest.raises(ConfigurationError, match=f"{told}.*: write one such as http://localhost:11434/v1"):

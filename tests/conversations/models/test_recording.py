@@ -153,8 +153,8 @@ async def test_replay_reads_files_as_people_save_them(saved: Any, tmp_path: Path
 @pytest.mark.parametrize(
     ("content", "told"),
     [
-        (b'{"messages": []}\n', "line 1 is no recorded answer: KeyError"),
-        (b"\nhello\n", "line 2 is no recorded answer"),
+        (b'{"messages": []}\n', "line 1 is not a recorded answer: KeyError"),
+        (b"\nhello\n", "line 2 is not a recorded answer"),
         (b"[]\n", "line 1"),
         (b"\xff\xfeh\x00", "save it as UTF-8"),
         (None, "No such file"),

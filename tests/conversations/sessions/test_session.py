@@ -268,7 +268,7 @@ def test_what_does_not_fit_is_refused_and_nothing_is_lost() -> None:
                 await conversation.add(user("y" * 900))
             await conversation.add(user("small"))
         async with session(ctx, "anna", limit=950) as conversation:
-            with pytest.raises(SessionFull, match="limit of 950, of which nothing"):
+            with pytest.raises(SessionFull, match="limit of 950, and no message can be dropped"):
                 await conversation.add(user("x" * 2_000_000))
         assert len(await history(ctx)) == 2
 

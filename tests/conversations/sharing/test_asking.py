@@ -55,14 +55,14 @@ class Saver(Clerk):
 @pytest.mark.parametrize(
     ("given", "match"),
     [
-        ({"name_or_function": "gpt-x"}, r"Model\('gpt-x', to='model'\): the model's own node needs that: .*"),
-        ({"name_or_function": lambda messages, tools: ""}, "the model's own node needs that"),
-        ({"url": "http://localhost/v1"}, r"write it there, Node\(agents={'model': Model\(url=...\)}\)"),
+        ({"name_or_function": "gpt-x"}, r"Model\('gpt-x', to='model'\): only the node that hosts the model"),
+        ({"name_or_function": lambda messages, tools: ""}, "only the node that hosts the model"),
+        ({"url": "http://localhost/v1"}, r"Write Node\(agents={'model': Model\(url=...\)}\)"),
         ({"key": "k"}, "Model.key=..., to='model'"),
         ({"rate": Rate(per_s=1.0)}, "Model.rate="),
         ({"record": Path("x")}, "Model.record="),
         ({"replay": Path("x")}, "Model.replay="),
-        ({"budget": Budget("b", cents=1)}, "write price="),
+        ({"budget": Budget("b", cents=1)}, "Add price="),
     ],
 )
 def test_what_only_the_host_can_have_is_refused(given: dict[str, Any], match: str) -> None:
@@ -80,9 +80,9 @@ def test_a_model_that_cannot_answer_does_not_start(monkeypatch: pytest.MonkeyPat
         monkeypatch.delenv(name, raising=False)
 
     async def scenario(sim: Simulation) -> None:
-        with pytest.raises(AgentStopped, match="has no server: set OPENAI_API_KEY"):
+        with pytest.raises(AgentStopped, match="has no server. Set OPENAI_API_KEY"):
             await sim.node("one", agents=[Model("gpt-x")])
-        with pytest.raises(AgentStopped, match="asks a model that another agent is: host that one"):
+        with pytest.raises(AgentStopped, match="refers to a model that another agent hosts"):
             await sim.node("two", agents=[Model(to="model")])
 
     Simulation(1).run(scenario)

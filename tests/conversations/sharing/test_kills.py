@@ -132,7 +132,7 @@ def test_nobody_gets_the_answers_of_others() -> None:
     async def scenario(sim: Simulation) -> None:
         client = await sim.node("client", agents=[Model(Oracle())])
         async with client.stream(AskModelOnce(id="clerk:1:1 ask"), ModelPiece, to="model") as answer:
-            with pytest.raises(Unauthorized, match="has to begin with the asker's name"):
+            with pytest.raises(Unauthorized, match="must start with the caller's name"):
                 await anext(answer)
 
     Simulation(1).run(scenario)

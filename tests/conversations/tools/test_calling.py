@@ -66,7 +66,7 @@ def test_failures_are_told_without_a_traceback() -> None:
         """Returns what JSON can't say."""
         return object()
 
-    assert "return text or a dataclass" in called(strange)
+    assert "Return text or a dataclass" in called(strange)
 
     async def misled() -> None:
         """Awaits what was cancelled."""

@@ -91,10 +91,10 @@ async def parts(self: Any) -> AsyncIterator[str]:
     ("function", "told"),
     [
         (no_type, "write `query: str`"),
-        (no_docstring, "write a docstring"),
+        (no_docstring, "Write a docstring"),
         (many, "write `query: list\\[str\\]`"),
         (unknown, "'Nowhere' is not defined: define or import it above"),
-        (no_json, "use types that JSON has"),
+        (no_json, "Use JSON types"),
         (parts, "return a list"),
         (lambda self: "", "write a function with one"),
         (staticmethod(no_docstring), "write it above a method"),
@@ -113,7 +113,7 @@ def test_wrong_settings_are_refused(words: Any) -> None:
 
 
 def test_a_method_without_its_agent_is_refused() -> None:
-    with pytest.raises(DefinitionError, match=r"write self\.lookup"):
+    with pytest.raises(DefinitionError, match=r"Write self\.lookup"):
         as_tool(Library.lookup)
 
 

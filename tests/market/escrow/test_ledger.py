@@ -69,7 +69,7 @@ def test_pay_hold_settle() -> None:
         await alice.transfer("rent", "alice", "bob", 30)
         await alice.hold("job", "alice", "bob", 50, for_s=60, arbiter="judge")
         assert (await alice.balance("alice"), await alice.balance("bob")) == (20, 130)
-        with pytest.raises(EscrowRefused, match="only its payee can give it back") as early:
+        with pytest.raises(EscrowRefused, match="only its payee can refund it") as early:
             await alice.refund("back", "job")
         assert early.value.reason is Reason.NOT_EXPIRED
         await alice.settle("pay-job", "job", 45)
@@ -339,7 +339,9 @@ def test_two_ledgers_in_one_realm() -> None:
             await client.transfer("fund", ISSUER, "vault", amount)
         assert await EscrowClient(bank, "gold").balance("vault") == 1
         assert await EscrowClient(bank, "silver").balance("vault") == 20
-        with pytest.raises(DeadlineExceeded, match=r"ledger 'bronze': .*: is an EscrowLedger of that name hosted"):
+        with pytest.raises(
+            DeadlineExceeded, match=r"ledger 'bronze': .*: check that an EscrowLedger of that name is hosted"
+        ):
             await EscrowClient(bank, "bronze", timeout_s=1.0).balance("vault")
 
     Simulation(9).run(scenario)
@@ -349,7 +351,7 @@ def test_a_ledger_has_one_issuer() -> None:
     async def scenario(sim: Simulation) -> None:
         await hosts(sim, "one")
         await people(sim, "alice")
-        with pytest.raises(AgentStopped, match="begun with issuer='bank'"):
+        with pytest.raises(AgentStopped, match="created with issuer='bank'"):
             await sim.node("two", agents={"two": EscrowLedger(issuer="mint", clock=sim.now)})
 
     Simulation(10).run(scenario)
@@ -405,7 +407,7 @@ def test_of_two_hosts_with_different_issuers_one_does_not_start() -> None:
         nodes = [sim.node(name, agents={f"on-{name}": EscrowLedger(issuer=name)}) for name in ("bank", "bnak")]
         started = await asyncio.gather(*nodes, return_exceptions=True)
         (refused,) = [str(each) for each in started if isinstance(each, BaseException)]
-        assert "was begun with issuer=" in refused
+        assert "was created with issuer=" in refused
 
     Simulation(seed=5).run(scenario)
 
@@ -451,7 +453,7 @@ def test_a_full_ledger_that_starts_again_with_too_little_room_says_so() -> None:
         with pytest.raises(DeadlineExceeded) as unanswered:
             await late.open("late", "late")
         assert "the ledger is full: host it with a greater max_bytes" in str(unanswered.value)
-        assert "is an EscrowLedger of that name hosted" not in str(unanswered.value)
+        assert "an EscrowLedger of that name is hosted" not in str(unanswered.value)
 
     Simulation(seed=6).run(scenario)
 
@@ -472,7 +474,7 @@ def test_whole_numbers_of_any_type_are_paid_and_wrong_arguments_are_named() -> N
             (lambda: alice.hold("x", "alice", "bob", 5, for_s=None), "for_s=None is of type"),  # type: ignore[arg-type]
             (lambda: alice.hold("x", "alice", "bob", 5, for_s=9, arbiter=3), "arbiter=3"),  # type: ignore[arg-type]
             (lambda: alice.transfer("x", "alice", "bob", 4.25), "amount=4.25 is not a whole number of ticks"),  # type: ignore[arg-type]
-            (lambda: alice.do("x", "pay"), "str is no command of a ledger"),  # type: ignore[arg-type]
+            (lambda: alice.do("x", "pay"), "str is not a ledger command"),  # type: ignore[arg-type]
             (lambda: alice.balance(5), "name=5 is of type int"),  # type: ignore[arg-type]
             (lambda: alice.held(5), "hold=5 is of type int"),  # type: ignore[arg-type]
         ):
