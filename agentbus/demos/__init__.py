@@ -7,7 +7,7 @@
 """
 
 NUMPY = "the demos compute with numpy: pip install 'agentbus-network[demo]'"
-"""The error without numpy."""
+"""The error message that is shown when numpy is missing."""
 
 
 __all__: list[str] = []

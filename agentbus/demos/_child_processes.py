@@ -1,9 +1,9 @@
-"""The processes of the agents: started, started again when they end, killed, stopped and ended; none is left behind.
+"""Start, restart, signal and end the child processes of a demo, and leave none behind.
 
-The parent is to its children what systemd is to services: whoever ends is there again after a second, in a new life.
-Each child is told things on its standard input and tells things on its standard output, one JSON object a line, so
-that the demo can switch a liar on, and hear of a zombie that was fenced, whatever happens to the network. When the
-input ends, or the parent is gone, the child ends.
+The parent supervises its children as systemd supervises services: a child that exits is restarted after a delay. Parent
+and child exchange one JSON object per line on the child's standard input and output. The demo can therefore inject
+faults and observe their effects even while the network is down. A child exits when its standard input closes or its
+parent dies. `ChildProcesses` is the parent's side, and `ParentPipe` is the child's side.
 """
 
 from __future__ import annotations
@@ -24,35 +24,37 @@ from typing import Any, Self, cast
 from agentbus.transports.server_guardian import die_with_parent
 
 RESTART_S = 1.0
-"""Seconds from the end of a process to its next life."""
+"""Seconds from the exit of a process to its restart."""
 END_S = 8.0
-"""Seconds that a process may take to end by itself."""
+"""Seconds that a process gets to exit after SIGTERM."""
 MAX_LIVES_WITHOUT_WORD = 3
-"""A process that ends so often before it has told anything is given up."""
+"""A child is given up after it has exited this many times in a row without sending a line."""
 TAIL = 1500
-"""Characters of a log to show."""
+"""How many characters from the end of a log are shown."""
 
 Command = Callable[[str], Sequence[str]]
 EventCallback = Callable[[str, Mapping[str, Any]], None]
-"""Called with a child's name and what it told. The crew itself tells ``{"word": "started", "process": ...}`` and
-``{"word": "ended", "status": ...}``."""
+"""Receives a child's name and one of its messages.
+
+`ChildProcesses` adds ``{"word": "started", "process": ...}`` and ``{"word": "ended", "status": ...}``.
+"""
 
 
 class MemberFailed(RuntimeError):
-    """A process does not stay up. Says which, and how its log ends."""
+    """A child process does not stay up. The message names it, and shows the end of its log."""
 
 
 class ChildProcesses:
-    """The processes of one run. An async context manager: ends them all.
+    """Supervises the child processes of one run, and ends them all when its ``async with`` block ends.
 
     Args:
-        command: what to run for a name.
-        folder: for the logs, one file a name.
-        hear: told of what the children tell.
-        restart_s: seconds until the next life.
+        command: returns the command line for a child's name.
+        folder: receives one log file for each child.
+        hear: receives the children's messages.
+        restart_s: the seconds before a restart; None for no restarts.
 
     Attributes:
-        failed: done, with `MemberFailed`, when one is given up.
+        failed: a future that gets a `MemberFailed` error when a child is given up.
     """
 
     def __init__(
@@ -76,34 +78,34 @@ class ChildProcesses:
         await self.end()
 
     def start(self, name: str) -> None:
-        """Starts a child, and keeps starting it again."""
+        """Start a child, and restart it whenever it exits."""
         self._tasks[name] = asyncio.get_running_loop().create_task(self._keep(name), name=f"keep {name}")
 
     def process(self, name: str) -> int | None:
-        """The number of a child's process; None between two lives."""
+        """Return a child's process id, or None while it is not running."""
         child = self._running.get(name)
         return None if child is None else child.pid
 
     def kill(self, name: str) -> None:
-        """Ends a child as a power cut would (SIGKILL)."""
+        """Kill a child with SIGKILL."""
         self._signal(name, signal.SIGKILL)
 
     def stop(self, name: str) -> None:
-        """Stops a child in its tracks (SIGSTOP)."""
+        """Freeze a child with SIGSTOP."""
         self._signal(name, signal.SIGSTOP)
 
     def go_on(self, name: str) -> None:
-        """Lets a stopped child go on (SIGCONT)."""
+        """Resume a frozen child with SIGCONT."""
         self._signal(name, signal.SIGCONT)
 
     def tell(self, name: str, word: str, **facts: Any) -> None:
-        """Tells a child something; does nothing between two lives."""
+        """Send a message to a child. The message is dropped if the child is not running."""
         child = self._running.get(name)
         if child is not None and child.stdin is not None and not child.stdin.is_closing():
             child.stdin.write(json.dumps({"word": word, **facts}).encode() + b"\n")
 
     def tail(self, name: str) -> str:
-        """How the log of a child ends."""
+        """Return the end of a child's log."""
         log = self._log(name)
         return log.read_text("utf-8", "replace")[-TAIL:] if log.exists() else ""
 
@@ -119,7 +121,7 @@ class ChildProcesses:
             task.cancel()
 
     async def end(self) -> None:
-        """Ends all: asks, waits, kills."""
+        """Send SIGTERM to all children, and kill those that have not exited after `END_S`."""
         self._over.set()
         for name in list(self._running):
             self._ask_to_end(name)
@@ -129,7 +131,7 @@ class ChildProcesses:
                 self.kill(name)
             await asyncio.wait(self._tasks.values())
         if self.failed.done():
-            self.failed.exception()  # seen
+            self.failed.exception()  # marks the error as retrieved
         else:
             self.failed.cancel()
 
@@ -161,7 +163,7 @@ class ChildProcesses:
                     await self._over.wait()
 
     async def _live(self, name: str) -> int:
-        """One life; returns how many lines it told."""
+        """Run a child until it exits, and return how many lines it has sent."""
         with self._log(name).open("ab") as log:
             child = await asyncio.create_subprocess_exec(
                 *self._command(name),
@@ -192,7 +194,7 @@ class ChildProcesses:
         return told
 
     def _hear_line(self, name: str, line: bytes) -> None:
-        with suppress(ValueError):  # what is no JSON was not meant for the parent
+        with suppress(ValueError):  # Lines that are not JSON are not meant for the parent.
             facts: object = json.loads(line)
             if isinstance(facts, dict) and "word" in facts:
                 self._hear(name, cast("dict[str, Any]", facts))
@@ -202,35 +204,34 @@ class ChildProcesses:
 
 
 RESTART_WITHIN_S = 1.0
-"""Seconds that a process may take to end in order when it has to begin a new life."""
+"""Seconds that a child gets for a clean exit when it must restart."""
 RESTARTED = 3
-"""The exit status of one that took longer."""
+"""The exit status of a child that took longer than that."""
 
 
 class ParentPipe:
-    """The demo, as one of its processes sees it.
+    """A child's connection to the demo that started it.
 
     Args:
-        name: the process's own, as the demo knows it.
+        name: the name by which the demo knows this child.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
 
     def tell(self, word: str, **facts: Any) -> None:
-        """Tells it something."""
-        with suppress(OSError):  # it is gone: so are we, in a moment
+        """Send a message to the demo."""
+        with suppress(OSError):  # The parent has exited, so this process is about to end too.
             os.write(sys.stdout.fileno(), json.dumps({"word": word, **facts}).encode() + b"\n")
 
     def read_log(self, logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-        """A processor of structlog: tells the demo which shards this process puts down, and why."""
+        """Report to the demo which shards this process releases, and why. This is a structlog processor."""
         if event.get("event") == "shard put down":
             self.tell("put down", shard=event["shard"], reason=event["reason"])
         return event
 
     def restart(self, agent: str, reason: str) -> None:
-        """Ends this process, so that the demo restarts it as a service manager
-        would."""
+        """End this process, cleanly if that is possible within `RESTART_WITHIN_S`, so that the demo restarts it."""
         self.tell("restarting", reason=reason)
         hard = threading.Timer(RESTART_WITHIN_S, os._exit, (RESTARTED,))
         hard.daemon = True
@@ -238,7 +239,7 @@ class ParentPipe:
         os.kill(os.getpid(), signal.SIGTERM)
 
     async def listen(self, hear: Callable[[Mapping[str, Any]], None]) -> None:
-        """Hears what it says, until it is gone; then asks this process to end."""
+        """Pass the demo's messages to `hear` until the pipe closes, and then send SIGTERM to this process."""
         reader = asyncio.StreamReader()
         loop = asyncio.get_running_loop()
         await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
@@ -248,8 +249,11 @@ class ParentPipe:
 
 
 def environment() -> dict[str, str]:
-    """This process's environment, with two changes. A child finds the modules that this process finds, whatever lies in
-    the working directory. It computes in one thread, as all of them share the cores."""
+    """Return the environment for a child.
+
+    The child gets this process's import path regardless of the working directory, and computes in a single thread,
+    because all children share the CPU cores.
+    """
     return {
         **os.environ,
         "PYTHONPATH": os.pathsep.join(sys.path),

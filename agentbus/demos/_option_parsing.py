@@ -1,4 +1,4 @@
-"""How a demo reads its options when it runs as a module."""
+"""Parse the options of a demo that runs with ``python -m``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def parsed(
     check: Callable[[Namespace], None],
     words: Sequence[str] | None,
 ) -> Namespace:
-    """The options of the demo in that module; ends the program with status 2 when `check` raises `ValueError`."""
+    """Parse a demo's options. Exit with status 2 if `check` raises `ValueError`."""
     parser = ArgumentParser(prog=f"python -m {module}", description=description, allow_abbrev=False)
     add_options(parser)
     parser.add_argument("--json", action="store_true", help="print the result as JSON, and nothing else")

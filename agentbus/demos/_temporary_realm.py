@@ -1,8 +1,8 @@
-"""A realm of identities for the length of a run: what ``--secure`` makes of the demos.
+"""A temporary realm with identities, for the ``--secure`` option of the demos.
 
-A realm in the run's folder, its nats-servers with TLS and permissions, and an enroller, which makes the realm's
-streams. Each process has an identity of its own, for an hour; frames are signed, and the broker lets each node do what
-agents do.
+The realm lives in the run's folder. It has nats-servers with TLS and permissions, and an enroller that creates its
+streams. Each process gets its own identity, which is valid for an hour and has the permissions of an agent. All frames
+are signed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ VALID_S = 3600
 
 
 class TemporaryRealm:
-    """A realm that is served.
+    """A running realm that issues identities.
 
     Args:
         realm: its folder.
@@ -38,7 +38,7 @@ class TemporaryRealm:
         self.cluster = cluster
 
     def identity(self, node: str, names: Sequence[str], jobs: Sequence[str] = ()) -> Path:
-        """The file of a new identity: of a node, the agents that it may host, and the jobs that it works on."""
+        """Create an identity for a node that may host these agents and work on these jobs. Return its file."""
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple(names), jobs=tuple(jobs))
         path = self._realm.folder / f"{node}.id"
@@ -50,16 +50,16 @@ class TemporaryRealm:
 async def secured(
     folder: Path, layout: Layout, *, streams: StreamLimits | None = None, servers: int = 1
 ) -> AsyncGenerator[TemporaryRealm]:
-    """A realm in that folder, and its servers and enroller, for as long as the context is open.
+    """Create a realm, and run its servers and its enroller until the context ends.
 
     Args:
-        folder: an empty one.
-        layout: what there is in the realm.
-        streams: the limits of its streams; by default the enroller's.
-        servers: one, or as many as shall be a cluster.
+        folder: an empty folder for the realm.
+        layout: the realm's name and jobs.
+        streams: the limits of the realm's streams. By default, the enroller's limits apply.
+        servers: the number of nats-servers. Several servers form a cluster.
 
     Raises:
-        ServerFailed, NotConnected, StorageFailed: it does not come up.
+        ServerFailed, NotConnected, StorageFailed: the realm does not start.
     """
     ports = free_ports(2 * servers if servers > 1 else 1)
     made = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=servers)

@@ -1,12 +1,13 @@
 """Federated learning: many learners train one model with a coordinator, or among themselves.
 
-* write learners: `Learner`, `Plan`, `Update`, `NamedWeights`
-* with a coordinator: `Federation`; its results are `Done`, `Evaluated` and `Evaluation`
-* saved runs: `list_runs`, `drop_run`, `SavedRun`
-* among peers: `Gossip`, over a graph: `ring`, `exponential`, `complete`, `links`
-* rules that combine updates: `mean`, `median`, `trimmed_mean`, `multi_krum`, `clipped`; then `momentum`, `adam`
-* smaller answers: `top_k`, `eight_bit`
-* privacy: `masks`, `homomorphic`, `noise`, `noisy_gradients`, `epsilon`
+* Learners: `Learner`, `Plan`, `Update`, `NamedWeights`
+* Training with a coordinator: `Federation`, whose results are `Done`, `Evaluated` and `Evaluation`
+* Saved runs: `list_runs`, `drop_run`, `SavedRun`
+* Training without a coordinator: `Gossip`, with the topologies `ring`, `exponential`, `complete`, `links`
+* Aggregation rules: `mean`, `median`, `trimmed_mean`, `multi_krum`, `clipped`
+* Server optimizers: `momentum`, `adam`
+* Compression of updates: `top_k`, `eight_bit`
+* Secure aggregation and differential privacy: `masks`, `homomorphic`, `noise`, `noisy_gradients`, `epsilon`
 
 Needs the extra ``learning``: ``pip install 'agentbus-network[learning]'``.
 """

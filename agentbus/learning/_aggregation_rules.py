@@ -1,7 +1,7 @@
-"""Rules that make one vector of weights from those of several learners. All but the mean withstand poisoning. Pure.
+"""Aggregation rules, which combine the learners' weights into one vector. No I/O.
 
-They work on blocks of columns that fit the processor's cache, so beside the result they need a few MiB of memory.
-All but `mean` give each learner one vote, as a poisoner can claim any number of samples.
+All rules except `mean` resist poisoning, and give each learner one vote, because an attacker can claim any number of
+samples. The rules work on blocks of columns that fit the CPU cache, so they need only a few MiB besides the result.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from ._layout import ModelLayout
 from ._weights import Array, Vector
 
 CACHED = 1 << 17
-"""Numbers of all updates together that are worked on at once."""
+"""How many numbers, counted over all updates, are processed at once."""
 FAR = "far from the others"
 SPARE = "not far from the others, but the rule always leaves some out"
 SPREADS = 5.0
-"""An update is far if it is so many times as far from the mean of those that count as half of these are."""
+"""An update is an outlier if its distance from the accepted updates' mean is this many times their median distance."""
 ROUNDING = 1e-6
-"""Of the squared mean change: shorter squared distances may come from rounding."""
+"""Squared distances below this fraction of the squared mean change may be rounding errors."""
 
 
 class Combined(NamedTuple):
-    """What a rule makes of the updates.
+    """The result of an aggregation rule.
 
     Attributes:
         vector: the new weights, float64.
-        refused: the indexes of updates that were left out, and why.
+        refused: the reason for each update that was left out, by index.
     """
 
     vector: Vector
@@ -46,22 +46,25 @@ class AggregationRule(Protocol):
 
     @property
     def single(self) -> bool:
-        """Whether it must see single updates. Then it can't be combined with masks that hide them."""
+        """Whether the rule needs individual updates, which rules out secure aggregation."""
         ...
 
     def __call__(self, updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Combined:
-        """The new weights.
+        """Return the new weights.
 
         Args:
-            updates: the learners' new weights, at least one, all finite and of the size of `at`.
-            samples: how many examples each was trained on.
-            at: the weights that the round began with.
+            updates: the learners' new weights. There is at least one update, and all are finite and have the size of
+                `at`.
+            samples: how many examples each update was trained on.
+            at: the weights at the start of the round.
         """
         ...
 
 
 def mean() -> AggregationRule:
-    """The mean, weighted by samples; in float64, and summed in the order given. One poisoner can make it anything.
+    """Average the updates, weighted by their samples (federated averaging).
+
+    The sum is computed in float64, in the given order. A single malicious learner can change the result arbitrarily.
 
     McMahan et al. 2017, "Communication-Efficient Learning of Deep Networks from Decentralized Data" (FedAvg).
     """
@@ -69,7 +72,7 @@ def mean() -> AggregationRule:
 
 
 def median() -> AggregationRule:
-    """The median of each weight. Withstands poisoners that are fewer than half of the learners.
+    """Take the median of each weight. This resists poisoning by fewer than half of the learners.
 
     Yin et al. 2018, "Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates".
     """
@@ -77,16 +80,16 @@ def median() -> AggregationRule:
 
 
 def trimmed_mean(share: float) -> AggregationRule:
-    """The mean of each weight without its lowest and its highest values. Withstands this share of poisoners.
+    """Average each weight without its lowest and highest values. This resists poisoning by `share` of the learners.
 
-    Yin et al. 2018, as `median`.
+    The source is Yin et al. 2018, as for `median`.
 
     Args:
-        share: of the values to leave out at either end, from 0 to less than 0.5. Their number is rounded up, but at
-            least one value stays.
+        share: the fraction of values to drop at each end, from 0 to less than 0.5. Their number is rounded up, but at
+            least one value remains.
 
     Raises:
-        ConfigurationError: `share` is something else.
+        ConfigurationError: `share` is out of range.
     """
     share = number("trimmed_mean: share", share)
     if not 0 <= share < 0.5:
@@ -95,19 +98,20 @@ def trimmed_mean(share: float) -> AggregationRule:
 
 
 def multi_krum(faulty: int) -> AggregationRule:
-    """The mean of the updates that are closest to their neighbours; it always leaves out `faulty` of them.
+    """Average the updates that are closest to their neighbours, and always leave out `faulty` updates.
 
-    Blanchard et al. 2017, "Machine Learning with Adversaries: Byzantine Tolerant Gradient Descent". It needs
-    ``2 * faulty + 3`` updates. For fewer it is the `median`, which refuses none.
+    Blanchard et al. 2017, "Machine Learning with Adversaries: Byzantine Tolerant Gradient Descent". The rule needs ``2
+    * faulty + 3`` updates. With fewer updates it takes the `median`, which leaves none out.
 
-    `Combined.refused` tells `FAR` from `SPARE`. An update is also far if it goes against the mean change of those that
-    count, while these agree: their mean change is longer than the distance of half of them from it.
+    `Done.details` reports whether an update was an outlier, or was left out only because the rule always drops some. An
+    update is also an outlier if it points against the mean change of the accepted updates while those agree, which
+    means that their mean change is longer than their median distance from it.
 
     Args:
-        faulty: the number of poisoners to withstand, from 0.
+        faulty: the number of malicious learners to resist, from 0.
 
     Raises:
-        ConfigurationError: `faulty` is something else.
+        ConfigurationError: `faulty` is not a whole number from 0.
     """
     faulty = count("multi_krum: faulty", faulty)
     if faulty < 0:
@@ -116,7 +120,7 @@ def multi_krum(faulty: int) -> AggregationRule:
 
 
 def clipped(norm: float) -> AggregationRule:
-    """The mean after each learner's change was shortened to `norm`, so that none can move the weights further.
+    """Clip each learner's change to the length `norm` and then average, which limits the influence of each learner.
 
     Sun et al. 2019, "Can You Really Backdoor Federated Learning?"
 
@@ -124,7 +128,7 @@ def clipped(norm: float) -> AggregationRule:
         norm: the greatest Euclidean length of a change, in units of the weights; above 0.
 
     Raises:
-        ConfigurationError: `norm` is something else.
+        ConfigurationError: `norm` is out of range.
     """
     norm = number("clipped: norm", norm)
     if not 0 < norm < inf:
@@ -203,7 +207,7 @@ class _MultiKrum:
             scores = np.sort(apart)[:, 1 : kept - 1].sum(1)  # the first is the update itself
             order = [int(each) for each in np.argsort(scores, kind="stable")]
             chosen = sorted(order[:kept])
-            along = products[:, chosen].mean(1)  # each change times the mean one
+            along = products[:, chosen].mean(1)  # each change's dot product with the mean change
             length = along[chosen].mean()
             distances = squares - 2 * along + length  # from the mean change, squared
             spread = np.median(distances[chosen])
@@ -234,12 +238,12 @@ class _Clipped:
 
 
 def _blocks(size: int, rows: int) -> Iterator[slice]:
-    width = max(2048, CACHED // rows)  # the calls for shorter blocks would cost more than they save
+    width = max(2048, CACHED // rows)  # Shorter blocks cost more in calls than they save.
     return (slice(start, min(start + width, size)) for start in range(0, size, width))
 
 
 def _sum(vectors: Sequence[Vector], factors: Sequence[float]) -> Vector:
-    """The sum of all vectors times their factors."""
+    """Return the weighted sum of the vectors."""
     total = np.zeros(vectors[0].size)
     for block in _blocks(total.size, 8):
         part = total[block]
@@ -250,7 +254,7 @@ def _sum(vectors: Sequence[Vector], factors: Sequence[float]) -> Vector:
 
 
 def _changes(updates: Sequence[Vector], at: Vector) -> Iterator[Array]:
-    """What the updates changed: blocks of columns, with a row for each update."""
+    """Yield the updates minus `at` in blocks of columns, with one row for each update."""
     for block in _blocks(at.size, len(updates)):
         before = at[block]
         changes: Array = np.empty((len(updates), before.size), np.result_type(*updates))
@@ -279,8 +283,11 @@ def _middle(updates: Sequence[Vector], cut: int) -> Vector:
 
 
 def _network(size: int) -> Iterator[tuple[int, int]]:
-    """The pairs to compare and exchange, one after the other, that sort `size` rows: whole rows at once are many times
-    faster than to sort each column. Batcher's merge exchange: Knuth, The Art of Computer Programming 3, 5.2.2, M."""
+    """Yield the compare-and-exchange pairs of a sorting network for `size` rows.
+
+    Comparing whole rows is many times faster than sorting each column. This is Batcher's merge exchange (Knuth, The Art
+    of Computer Programming 3, 5.2.2, algorithm M).
+    """
     top = 1 << max(size - 1, 0).bit_length() >> 1
     step = top
     while step:

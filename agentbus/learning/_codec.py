@@ -1,4 +1,4 @@
-"""Messages between a coordinator and its learners: values to protobuf and back."""
+"""Convert the messages between a coordinator and its learners to protobuf and back."""
 
 from __future__ import annotations
 
@@ -64,40 +64,40 @@ def to_offer(message: PrivacyOffer) -> OfferedPrivacy:
 
 
 def from_weights(weights: Weights) -> ModelWeights:
-    """The message of some weights, without their numbers."""
+    """Encode the types and shapes of the weights, without their numbers."""
     return ModelWeights(forms=[ArrayForm(dtype=dtype, shape=shape) for dtype, shape in forms(weights)])
 
 
 def to_weights(message: ModelWeights, data: Bytes) -> list[Array]:
-    """The weights of a message and their numbers, which they share. Raises `ValueError`."""
+    """Decode weights into arrays that share the memory of `data`. Raises `ValueError`."""
     try:
         of: Forms = tuple(Form(each.dtype, tuple(each.shape)) for each in message.forms)
         return unpack(of, data)
-    except (TypeError, OverflowError, MemoryError) as error:  # a type that numpy does not know, a shape without end
+    except (TypeError, OverflowError, MemoryError) as error:  # an unknown dtype, or a huge shape
         raise ValueError(str(error)) from None
 
 
 def from_plan(values: Mapping[str, Any]) -> str:
-    """What a user tells the learners, as text. Raises `ConfigurationError` for what can't travel."""
+    """Encode a plan as JSON. Raises `ConfigurationError` for a value that JSON cannot hold."""
     try:
         text = json.dumps(dict(values), default=_plain)
     except (TypeError, ValueError) as error:
         raise ConfigurationError(
-            f"rounds(...): the learners can be told numbers, texts, lists and dictionaries: {error}"
+            f"rounds(...): cannot send the plan ({error}). Use numbers, strings, lists and dictionaries."
         ) from None
     return text
 
 
 def to_plan(text: str) -> dict[str, Any]:
-    """What a user tells the learners. Raises `ValueError`."""
+    """Decode a plan. Raises `ValueError` unless the text is a JSON object."""
     values = json.loads(text or "{}")
     if not isinstance(values, dict):
-        raise ValueError("a plan that is no dictionary")
+        raise ValueError("the plan is not a dictionary")
     return cast("dict[str, Any]", values)
 
 
 def _plain(value: object) -> object:
-    """Numbers of numpy as Python's."""
+    """Convert numpy numbers and arrays to Python numbers and lists."""
     item = getattr(value, "tolist", None)
     if item is None:
         raise TypeError(f"not a {type(value).__name__}")

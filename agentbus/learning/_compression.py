@@ -1,6 +1,6 @@
-"""Smaller messages for what a learner changed, and a memory of what they lost. Pure.
+"""Lossy compression of a learner's change, with error feedback. No I/O.
 
-Both ends know the size of the model, so each message has one right length. It is checked before anything is made of it.
+Both sides know the size of the model, so each message has exactly one valid length, which is checked before decoding.
 """
 
 from __future__ import annotations
@@ -19,46 +19,46 @@ from ._layout import ModelLayout
 from ._weights import Vector
 
 BLOCK = 1024
-"""Weights that share a step in `eight_bit`."""
+"""How many weights share one quantization step in `eight_bit`."""
 SMALLEST = float(np.finfo(np.float32).tiny)
-"""A shorter step has too few bits to divide by."""
+"""The smallest step that is precise enough to divide by."""
 SPEC = re.compile(r"(eight_bit)\(\)|top_k\(([0-9.e-]{1,30})\)")
 
 
 class Compression(Protocol):
-    """Writes a change of the weights in fewer bytes."""
+    """Encodes a change of the weights in fewer bytes."""
 
     def spec(self) -> str:
-        """How it is made, ``"top_k(0.01)"`` say. The coordinator sends it, and `compression` reads it."""
+        """Return a description such as ``"top_k(0.01)"``, which the coordinator sends and `compression` parses."""
         ...
 
     def encode(self, change: Vector) -> bytes:
-        """The change, with some loss. What is not finite stays so."""
+        """Compress a change, with some loss. A change that is not finite still decodes as not finite."""
         ...
 
     def decode(self, data: bytes, size: int) -> Vector:
-        """The change again, in float32; it may be not finite.
+        """Restore a change as float32. The result may contain infinities or NaNs.
 
         Args:
-            data: what a learner sent.
+            data: the bytes that a learner sent.
             size: the number of weights of the model, which must not come from the learner.
 
         Raises:
-            ValueError: `encode` makes no such message for a model of this size.
+            ValueError: `data` is not a valid message for a model of this size.
         """
         ...
 
 
 def top_k(share: float) -> Compression:
-    """Sends only the greatest changes, with 8 bytes for each. For models of less than 2^32 weights.
+    """Send only the largest changes, at 8 bytes each. The model must have fewer than 2^32 weights.
 
     Stich et al. 2018, "Sparsified SGD with Memory".
 
     Args:
-        share: of the weights to send, above 0 and up to 1. Their number is rounded up.
+        share: the fraction of the weights to send, above 0 and up to 1. Their number is rounded up.
 
     Raises:
-        ConfigurationError: `share` is something else.
+        ConfigurationError: `share` is out of range.
     """
     share = number("top_k: share", share)
     if not 0 < share <= 1:
@@ -67,16 +67,16 @@ def top_k(share: float) -> Compression:
 
 
 def eight_bit() -> Compression:
-    """Sends each change as a whole number of steps from -127 to 127, a quarter of the bytes of float32.
+    """Quantize each change to an integer from -127 to 127, which takes a quarter of the bytes of float32.
 
-    A step is 1/127 of the greatest change in a block of 1,024. Blocks with steps of their own are those of Dettmers et
-    al. 2022, "8-bit Optimizers via Block-wise Quantization".
+    The quantization step is 1/127 of the largest change in each block of 1,024 weights (Dettmers et al. 2022, "8-bit
+    Optimizers via Block-wise Quantization").
     """
     return _EightBit()
 
 
 def compression(spec: str) -> Compression:
-    """The compression that says this of itself. Raises `ValueError` for any other text."""
+    """Parse the result of `Compression.spec`. Raises `ValueError` for any other string."""
     found = SPEC.fullmatch(spec)
     if found is None:
         raise ValueError(f"no compression: {shown(spec)}")
@@ -89,7 +89,7 @@ def for_layout(inner: Compression, layout: ModelLayout) -> Compression:
 
 
 class Residual:
-    """What compression lost so far. Each message makes up for the earlier ones (error feedback).
+    """Accumulates what compression has lost, and adds it to the next change (error feedback).
 
     Karimireddy et al. 2019, "Error Feedback Fixes SignSGD and other Gradient Compression Schemes".
     """
@@ -98,8 +98,10 @@ class Residual:
         self._lost: Vector | None = None
 
     def add(self, change: Vector, compression: Compression) -> bytes:
-        """The message for this change and what was lost before it. A model of another size begins anew, and so does
-        the round after a change that was not finite."""
+        """Compress this change plus the earlier losses.
+
+        The losses are discarded when the size of the model changes, and after a change that was not finite.
+        """
         if self._lost is not None and self._lost.size == change.size:
             change = change + self._lost
         data = compression.encode(change)
@@ -194,7 +196,7 @@ class _EightBit:
 
 
 def _each(steps: NDArray[np.float32], size: int) -> NDArray[np.float32]:
-    """The step of each weight."""
+    """Repeat each block's step for all of its weights."""
     return np.repeat(steps, BLOCK)[:size]
 
 

@@ -1,4 +1,4 @@
-"""Trains one model with many learners: a coordinator that works in rounds."""
+"""`Federation`, the coordinator that trains one model with many learners in rounds."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ from .privacy._policy import Privacy, PrivacyPolicy
 from .standby import CoordinatorFailover
 
 ROUNDS = 5
-"""Rounds in a row after which a learner is reported."""
+"""A learner is reported after it has been left out of this many rounds in a row."""
 
 
 class ExclusionReporter:
-    """How often each learner of a federation was left out in a row."""
+    """Creates faults for learners that are left out repeatedly, for the agents on the coordinator's node."""
 
     def __init__(self, federation: str) -> None:
         self._reason = f"the federation {federation!r} leaves its updates out"
@@ -53,9 +53,12 @@ class ExclusionReporter:
         there: Mapping[str, LearnerHere],
         details: Mapping[str, str] = MappingProxyType({}),
     ) -> Iterator[Fault]:
-        """Takes what became of the learners of a round, and why. Yields a fault when one has been left out `ROUNDS`
-        times in a row, and the end of the fault when it counts again. One that was left out only because the rule
-        always leaves some out is taken as one that counts. Slow and dead learners are found by other agents."""
+        """Record the outcomes of a round, and yield the faults that start or end with it.
+
+        A fault starts when a learner has been left out `ROUNDS` times in a row, and ends when its update counts again.
+        A learner that was left out only because the rule always drops some is treated as counted. Other agents detect
+        slow and dead learners.
+        """
         for name, outcome in outcomes.items():
             if outcome in (LATE, DIED) or name not in there:
                 continue
@@ -76,29 +79,29 @@ class ExclusionReporter:
 
 
 class Federation:
-    """The coordinator of a training.
+    """The coordinator of a federated training.
 
     Args:
-        node: asks the learners.
-        start: the first weights: a list of numpy arrays, such as the result of `get_weights`. Their types and shapes
-            stay.
-        name: the learners' `federation`.
-        enough: how many updates a round needs; None: those of all learners that are there.
-        sample: the share of the learners that take part in a round, drawn anew for each.
-        grace_s: seconds that the others still have when enough have answered.
-        deadline_s: seconds that a round takes at most.
-        rule: makes the new weights from the learners': see `agentbus.learning._aggregation_rules`.
-        server: what is done with the change that the rule has made: `momentum` or `adam`.
-        compress: makes the learners' answers smaller: `top_k` or `eight_bit`.
+        node: the node that sends the requests to the learners.
+        start: the initial weights: a list of numpy arrays, such as the result of `get_weights`. Their types and shapes
+            never change.
+        name: the name of the training, which must equal the learners' `federation`.
+        enough: how many updates a round needs. None waits for all learners that are online.
+        sample: the fraction of the learners that take part in a round. Each round draws them again.
+        grace_s: how many more seconds the other learners get once enough have answered.
+        deadline_s: the longest time that a round may take, in seconds.
+        rule: combines the learners' updates: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`.
+        server: a server optimizer that is applied to the combined change: `momentum` or `adam`.
+        compress: compresses the learners' updates: `top_k` or `eight_bit`.
         privacy: `masks` or `homomorphic`, which hide each update from the coordinator, or `noise`, or a list
             such as ``[masks(threshold=3), noise(sigma=4)]``.
         restart: whether the first call of `rounds` gives up the saved run of this name, instead of continuing it.
 
     Raises:
-        ConfigurationError: an argument can't work, or not together with another one.
+        ConfigurationError: an argument is invalid, or conflicts with another argument.
 
     Attributes:
-        name: see above.
+        name: the name of the training.
     """
 
     def __init__(
@@ -152,7 +155,7 @@ class Federation:
 
     @property
     def weights(self) -> list[Array]:
-        """The present weights: those of the last round, or of the start."""
+        """The current weights: the result of the last round, or the initial weights."""
         return self._training.model.layout.label(self._training.model.weights)
 
     def epsilon(self, rounds: int, delta: float = 1e-5) -> float:
@@ -199,7 +202,7 @@ class Federation:
 
         Raises:
             TooFewReplies: not enough learners came before `deadline_s`, or no update of a round could be used.
-            ConfigurationError: the arguments can't work, or the saved run differs from this program.
+            ConfigurationError: an argument is invalid, or the saved run differs from this program.
             Busy: `restart` is set, and another coordinator is at work.
         """
         if isinstance(count, bool) or not isinstance(count, int) or count < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -333,7 +336,7 @@ class Federation:
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
         for report in self._reports.hear(found.outcomes, learners.told, found.details):
-            with suppress(AgentBusError):  # there is no link: it will be left out again
+            with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)
 

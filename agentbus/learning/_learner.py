@@ -1,4 +1,4 @@
-"""The agent that learns from its own data."""
+"""`Learner`, the agent that trains a model on its own data."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from .privacy._policy import Privacy, PrivacyPolicy
 
 
 class Learner(Agent):
-    """Trains a model on data that stay where it is.
+    """Trains a model on local data, which never leaves the learner.
 
-    Write `fit`, and `evaluate` if you like, as plain functions. They run in a thread, one at a time. A learner that is
-    given no name has its node's.
+    Override `fit`, and optionally `evaluate`, as plain functions. They run in a thread, one at a time. A learner
+    without a name of its own takes the name of its node.
 
     Attributes:
-        federation: the name of the training that it belongs to. Trainings in one realm do not mix.
+        federation: the name of the training that this learner belongs to. Trainings in one realm do not mix.
         requires: the least privacy that this learner accepts, such as ``masks(threshold=3)``. It takes the same values
             as ``Federation(privacy=...)``. The learner neither trains nor evaluates in a round that offers less.
         takes_s: how long `fit` and `evaluate` take in a simulation, in virtual seconds.
@@ -43,9 +43,9 @@ class Learner(Agent):
                 raise DefinitionError(str(error)) from None
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """Trains the weights on this learner's data, and returns the new ones. The arrays are yours to change."""
+        """Train the weights on this learner's data, and return the new weights. You may change the arrays in place."""
         raise NotImplementedError(
-            f"{type(self).__name__} can't learn yet: write def fit(self, weights, plan) -> Update"
+            f"{type(self).__name__} has no fit method. Write def fit(self, weights, plan) -> Update."
         )
 
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
@@ -65,7 +65,7 @@ class Learner(Agent):
 
     @rpc(LearnersQuery, LearnerHere)
     async def answer_roll_call(self, query: LearnersQuery, ctx: Context) -> LearnerHere:
-        """Says to which federation this learner belongs."""
+        """Report which federation this learner belongs to, and whether it is busy."""
         return LearnerHere(
             federation=self.federation,
             node=ctx.node,
@@ -78,7 +78,7 @@ class Learner(Agent):
 
     @rpc(LearnRequest, LearnReply, concurrency=16)
     async def take_part(self, request: LearnRequest, ctx: Context) -> LearnReply:
-        """Does this learner's part of a round."""
+        """Handle one request of the coordinator."""
         if request.federation != self.federation:
             raise Refused(f"{ctx.me!r} learns in the federation {self.federation!r}, not in {request.federation!r}")
         return await self._desk().answer(request, ctx)

@@ -1,4 +1,4 @@
-"""Which learners of a federation are there."""
+"""Find out which learners of a federation are online, by a repeated roll call."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ if TYPE_CHECKING:
     from ..runtime._node import Node
 
 FIRST_S = 0.25
-"""Seconds for which answers to the first call are collected, so that a run begins soon."""
+"""Seconds for which the first roll call collects replies. It is short, so that a run starts soon."""
 CALL_S = 1.0
-"""The same for later calls: many learners on a busy machine need longer."""
+"""Seconds for which later roll calls collect replies. Many learners on a busy machine need longer."""
 PAUSE_S = 0.25
-"""Seconds between two calls."""
+"""Seconds between two roll calls."""
 RETURN_S = 5.0
 """Seconds for which a round waits for missing learners after the broker has returned. Nodes reconnect within 2 s."""
 
 
 class LearnerDiscovery:
-    """Calls the learners again and again, from `async with` to its end.
+    """Tracks the learners of a federation by repeating a roll call while its ``async with`` block runs.
 
     Args:
-        node: asks them.
+        node: sends the roll calls.
         federation: the name of the federation.
 
     Attributes:
-        names: those that are there.
-        told: what each has said of itself; also those that have gone.
-        keys: the public key of each one's identity; empty without identities.
-        no_link_s: when there was no link to the broker, the last time.
-        idle: hears of each learner that did not compute at the last two calls, with the time of the first call.
+        names: the learners that are online.
+        told: each learner's last reply, including those of learners that have left.
+        keys: the public key of each learner; empty in a realm without identities.
+        no_link_s: when the broker was last unreachable.
+        idle: is called for each learner that was idle at the last two roll calls, with the time of the earlier call.
     """
 
     def __init__(self, node: Node, federation: str) -> None:
@@ -67,11 +67,12 @@ class LearnerDiscovery:
             await self._task
 
     async def ready(self, enough: int | None, grace_s: float, deadline_s: float) -> list[str]:
-        """Waits until `enough` are there; with None, until one is there and none has joined for `grace_s`. Returns
-        the names of those that are awake, in order.
+        """Wait until `enough` learners are online, and return the sorted names of those that are `awake`.
+
+        If `enough` is None, wait until at least one learner is online and no other has joined for `grace_s`.
 
         Raises:
-            TooFewReplies: they were not there after `deadline_s`.
+            TooFewReplies: too few learners were online after `deadline_s`.
             Closed: the node was stopped.
         """
         begun_s = self._loop.time()
@@ -127,7 +128,7 @@ class LearnerDiscovery:
             self._connections, self.no_link_s = self._node.connections, self._loop.time()
 
     def lose(self, name: str) -> None:
-        """A learner has died. If it answers again, it is back."""
+        """Remove a learner that has died. It is added again if it answers a later roll call."""
         self.names.discard(name)
 
     async def _call(self) -> None:

@@ -1,4 +1,4 @@
-"""A coordinator's requests to its learners, and what becomes of them."""
+"""Send a coordinator's requests to its learners, and decide when a round has waited long enough."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 
 class RoundLimits(NamedTuple):
-    """When a round ends.
+    """The conditions that end a round.
 
     Attributes:
-        enough: how many updates are enough; None: all.
-        grace_s: seconds that the others still have then.
-        deadline_s: seconds that it takes at most.
+        enough: how many updates are enough; None for all.
+        grace_s: how many more seconds the other learners get after that.
+        deadline_s: the longest time that the round may take, in seconds.
     """
 
     enough: int | None
@@ -34,14 +34,15 @@ class RoundLimits(NamedTuple):
 
 
 class RoundTracker:
-    """The learners of a round, and what became of each.
+    """Records the outcome of each learner in a round. No I/O.
 
-    It is over when each has an outcome, `grace_s` after `enough` have answered, or at the deadline.
+    The round is over when every learner has an outcome, `grace_s` after `enough` learners have answered, or at the
+    deadline.
 
     Args:
-        names: the learners. Nobody joins later.
-        terms: when it ends.
-        now: the time of a clock that only goes forward, in seconds.
+        names: the learners. No learner joins later.
+        terms: the conditions that end the round.
+        now: the time on a monotonic clock, in seconds.
     """
 
     def __init__(self, names: Iterable[str], terms: RoundLimits, now: float) -> None:
@@ -49,15 +50,15 @@ class RoundTracker:
         self._enough = len(self._outcomes) if terms.enough is None else terms.enough
         self._grace_s = terms.grace_s
         self.ends_s = now + terms.deadline_s
-        """When it is over at the latest."""
+        """The latest time at which the round ends."""
 
     @property
     def outcomes(self) -> Mapping[str, str]:
-        """What became of each learner, by name; empty if that is open."""
+        """The outcome of each learner by name; an empty string while it is pending."""
         return self._outcomes
 
     def hear(self, name: str, outcome: str, now: float) -> bool:
-        """What became of a learner. Returns False if that was known, or the round is over: then it does not count."""
+        """Record an outcome. Return False, and ignore it, if the learner has an outcome or the round is over."""
         if self._outcomes.get(name) != "" or now >= self.ends_s:
             return False
         self._outcomes[name] = outcome
@@ -66,36 +67,36 @@ class RoundTracker:
         return True
 
     def over(self, now: float) -> bool:
-        """Whether nothing is waited for any more."""
+        """Return whether the round has nothing left to wait for."""
         return now >= self.ends_s or all(self._outcomes.values())
 
     def close(self) -> None:
-        """Ends it: what has not come is late."""
+        """End the round, and mark all pending learners as late."""
         self._outcomes = {name: outcome or LATE for name, outcome in self._outcomes.items()}
 
 
 LEAST_S = 0.001
-"""Seconds that are left for a round at least, so that it ends by its own rules."""
+"""The minimum time left for a round, in seconds, so that the round still ends by its own rules."""
 
 
 class LearnerAnswer(NamedTuple):
-    """A learner's answer, and its numbers: of the weights, of their change, or of a scheme's step."""
+    """A learner's reply and its payload: weights, a compressed change, or a step of secure aggregation."""
 
     reply: LearnReply
     data: Bytes
 
 
 AnswerCheck = Callable[[str, LearnerAnswer], tuple[str, str]]
-"""The outcome that an answer has, and more about it."""
+"""Validates a learner's answer, and returns its outcome and a detail."""
 
 
 class RoundAnswers(NamedTuple):
-    """What came of one question to several learners.
+    """The result of one request to several learners.
 
     Attributes:
         replies: the answers that count, by name.
-        outcomes: what became of each learner.
-        details: more about those whose answers do not count.
+        outcomes: the outcome of each learner.
+        details: the reason for each answer that does not count.
     """
 
     replies: dict[str, LearnerAnswer]
@@ -141,7 +142,7 @@ class _PackedWeights:
 
 
 class _RequestVariants(NamedTuple):
-    """One request for many learners, without the weights and with them."""
+    """One request for many learners, in a variant without the weights and a variant with them."""
 
     bare: LearnRequest
     full: Callable[[], LearnRequest]
@@ -149,11 +150,11 @@ class _RequestVariants(NamedTuple):
 
 
 class LearnerClient:
-    """Asks the learners of one run, and knows which weights each of them has.
+    """Sends the requests of one run, and remembers which weights each learner has so that they are sent only once.
 
     Args:
-        node: asks them.
-        about: what all requests have: the federation, the run, the plan.
+        node: sends the requests.
+        about: the fields that all requests share, such as the federation, the run and the plan.
     """
 
     def __init__(self, node: Node, about: LearnRequest) -> None:
@@ -168,13 +169,15 @@ class LearnerClient:
         self._moved_s: dict[str, float] = {}
 
     def idle(self, name: str, since_s: float) -> None:
-        """A learner has not computed since then. If it was asked before, the question or its answer is lost: the link
-        was away, or the learner was started again. So it is asked again."""
+        """Repeat the open request to a learner that has been idle since `since_s`, if it was sent before that time.
+
+        The request or its reply was then lost, because the connection was down or the learner has restarted.
+        """
         if name in self._open and self._moved_s[name] < since_s:
             self._open[name].cancel()
 
     def load(self, weights: Weights, version: int, layout: ModelLayout | None = None, frozen_hash: bytes = b"") -> None:
-        """From now on the requests are about this model, which that round has made.
+        """Make all further requests about these weights, which are the result of round `version`.
 
         Args:
             layout: the layout of `weights`; by default, the layout that `weights` have.
@@ -190,7 +193,7 @@ class LearnerClient:
             self._shared = _PackedWeights(self._depot, layout.pick(weights), sparse=True)
 
     def close(self) -> None:
-        """Keeps no weights for learners any more."""
+        """Stop offering weights to the learners."""
         self._whole.withdraw()
         self._shared.withdraw()
 
@@ -207,17 +210,18 @@ class LearnerClient:
         two_sums: bool = False,
         whole: Collection[str] = (),
     ) -> RoundAnswers:
-        """Asks several learners at once. See `RoundTracker` for the end. Who has not answered by then hears that the answer is
-        not wanted any more.
+        """Send a request to several learners at once.
+
+        When `RoundTracker` ends the round, pending requests are cancelled.
 
         Args:
-            steps: the learners, and what each is told of its own.
-            number: that of the round.
-            kind: what they are to do.
-            judge: says what an answer is worth.
-            terms: when it ends.
-            fits: whether they train in a step of a scheme.
-            scheme: in the first step of a scheme, its kind.
+            steps: the learners, each with its own message of secure aggregation.
+            number: the number of the round.
+            kind: the kind of request.
+            judge: validates each answer.
+            terms: the conditions that end the round.
+            fits: whether the learners train in this step of secure aggregation.
+            scheme: the kind of secure aggregation, in its first step only.
             two_sums: whether the scheme sums statistics and counters separately.
             whole: the learners that receive and return the whole model, as learners of version 0.1 do.
         """
@@ -362,7 +366,7 @@ def accept(_name: str, _told: LearnerAnswer) -> tuple[str, str]:
 
 
 def _fate(error: BaseException) -> tuple[str, str]:
-    """What an error says of a learner."""
+    """Convert the error of a request into an outcome and a detail."""
     text = str(error)
     if isinstance(error, Busy):
         return LATE, text

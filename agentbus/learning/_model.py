@@ -1,4 +1,4 @@
-"""What a learner gets and gives, and what a round came to. Values, and no I/O."""
+"""The values that learners receive and return, and the results of a round. No I/O."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ NOT_FINITE = "not finite"
 WRONG_SHAPE = "wrong shape"
 LATE = "late"
 DIED = "died"
-"""What can become of a learner in a round."""
+"""The possible outcomes for a learner in a round."""
 
 
 class Plan(Mapping[str, Any]):
-    """What a learner is told beside the weights: the arguments of `Federation.rounds`, ``plan["epochs"]`` say.
+    """The settings that a learner receives with the weights, such as ``plan["epochs"]``.
+
+    They are the keyword arguments of `Federation.rounds`.
 
     Args:
-        values: the arguments.
-        number: that of the round, from 1.
-        stopped: tells whether the result is no longer wanted.
+        values: the settings by name.
+        number: the number of the round, from 1.
+        stopped: returns whether the result is no longer wanted.
     """
 
     def __init__(self, values: Mapping[str, Any], number: int = 0, stopped: Callable[[], bool] = bool) -> None:
@@ -33,7 +35,7 @@ class Plan(Mapping[str, Any]):
 
     @property
     def stopped(self) -> bool:
-        """Whether the result is no longer wanted. A long `fit` should look at it now and then, and return."""
+        """Whether the result is no longer wanted. A long `fit` should check this regularly, and return early."""
         return self._stopped()
 
     def __getitem__(self, name: str) -> Any:
@@ -55,12 +57,13 @@ class Plan(Mapping[str, Any]):
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """What `Learner.fit` returns.
+    """The result of `Learner.fit`.
 
     Attributes:
-        weights: the new weights, of the shapes of those that it was given.
-        samples: how many examples they were trained on: the weight of this learner in the mean.
-        metrics: numbers that describe the training, such as the loss. A round has their mean, by `samples`.
+        weights: the new weights, with the same shapes as the weights that `fit` received.
+        samples: how many examples they were trained on, which is the weight of this learner in the mean.
+        metrics: numbers that describe the training, such as the loss. The round reports their mean, weighted by
+            `samples`.
     """
 
     weights: Weights
@@ -108,13 +111,13 @@ class Evaluated(dict[str, float]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Done:
-    """A round that is over.
+    """The result of one round.
 
     Attributes:
-        number: from 1.
+        number: the number of the round, from 1.
         counted: the learners whose updates are in the new weights, by name.
         left_out: the others, and why: ``"refused"``, ``"not finite"``, ``"wrong shape"``, ``"late"`` or ``"died"``.
-        metrics: the means of the learners' metrics, by their samples if these are not hidden.
+        metrics: the means of the learners' metrics, weighted by samples unless secure aggregation hides the samples.
         evaluation: the means of the metrics that `Learner.evaluate` returned for the new weights, weighted by samples;
             empty if no learner has evaluated them.
         details: the reason why a learner was left out, if it is known.

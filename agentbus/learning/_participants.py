@@ -49,15 +49,15 @@ class Settings:
 
 
 class Participants:
-    """The learners of one coordinator.
+    """Runs training and evaluation requests on the learners of one coordinator.
 
     Args:
         settings: control a round.
-        roster: knows which learners are there.
+        roster: tracks which learners are online.
         asker: sends the requests.
 
     Attributes:
-        there: the learners that were there when the last attempt began.
+        there: the learners that were online when the last attempt started.
         told: each learner's last reply to the roll call.
     """
 
@@ -77,7 +77,7 @@ class Participants:
         return self.there
 
     async def introduce(self, model: GlobalModel) -> GlobalModel:
-        """Wait for the learners and `load` the first model. Return it with the names that a plain list has got."""
+        """Wait for the learners and `load` the first model. A plain list gets its names from the learners' models."""
         await self.ready()
         if not model.layout.names and (layout := await self._described(model.layout)).names:
             model = model.with_layout(layout)

@@ -23,7 +23,7 @@ Recall: TypeAlias = Callable[[RunIdentity, int], Awaitable[tuple[int, list[Array
 
 
 class RunCheckpoints:
-    """The saved state of one call.
+    """Loads and saves the state of one call of `Federation.rounds`.
 
     Args:
         training: the state of the federation, which this class updates.

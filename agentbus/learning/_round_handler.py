@@ -1,4 +1,4 @@
-"""A learner's side of the rounds: it receives requests, runs one computation at a time, and ships the result."""
+"""A learner's side of the rounds: receive requests, run one computation at a time, and return the result."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from .privacy.masks import threshold_of
 
 
 class LocalLearner(Protocol):
-    """What a desk needs of its learner."""
+    """The part of `Learner` that `RoundHandler` uses."""
 
     takes_s: float
     requires: Privacy | None
@@ -61,7 +61,7 @@ class RoundHandler:
     """Answers a coordinator's requests for one learner.
 
     Attributes:
-        fetches: whether large weights are on their way to the learner.
+        fetches: whether the learner is downloading large weights.
     """
 
     def __init__(self, learner: LocalLearner) -> None:
@@ -81,14 +81,14 @@ class RoundHandler:
         self.fetches = False
 
     async def answer(self, request: LearnRequest, ctx: Context) -> LearnReply:
-        """Does what a coordinator asks for. Raises `Busy` while an earlier computation runs."""
+        """Handle one request of a coordinator. Raises `Busy` while an earlier computation runs."""
         if request.kind == RECALL:
             return self._recall(request, ctx)
         self._check_privacy(request, ctx.me)
         has_weights = request.HasField("weights")
         asked = request.run, request.round, request.kind, request.version, request.step, request.layout_key
         asked = (*asked, has_weights) if request.kind == PREPARE else asked
-        if asked == self._asked:  # it came twice, or its answer was lost
+        if asked == self._asked:  # The request is a duplicate, or its reply was lost.
             await self._ended.wait()
             if self._reply is not None:
                 return self._reply
@@ -114,7 +114,7 @@ class RoundHandler:
             self._reply = self._shipped(reply, data, ctx)
             return self._reply
         finally:
-            unwanted = True  # if the coordinator has left: a thread can't be interrupted
+            unwanted = True  # A thread cannot be cancelled, so fit must check plan.stopped.
             ended.set()
 
     def _hold(self, request: LearnRequest) -> None:
@@ -161,7 +161,7 @@ class RoundHandler:
         return LearnReply(lacks_weights=need is not None, other_frozen_arrays=need is Need.OTHER_FROZEN_ARRAYS)
 
     async def _fetched(self, request: LearnRequest, ctx: Context) -> Bytes:
-        """The numbers of a request's weights, if it has some."""
+        """Return the bytes of the request's weights, and download them if they are too large for a message."""
         if not request.HasField("freight"):
             return request.weights.data
         self.fetches = True
@@ -171,8 +171,7 @@ class RoundHandler:
             self.fetches = False
 
     def _shipped(self, reply: LearnReply, data: Bytes, ctx: Context) -> LearnReply:
-        """The answer with its numbers, or with the place where the coordinator fetches them. Only the newest answer's
-        are kept."""
+        """Add the payload to a reply, or offer a large payload for download. Only the newest payload stays on offer."""
         if self._freight is not None:
             _depot(ctx).withdraw(self._freight)
             self._freight = None

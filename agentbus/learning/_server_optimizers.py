@@ -1,4 +1,4 @@
-"""Rules for the coordinator: how far the weights follow the learners, with a memory of earlier rounds. Pure."""
+"""Server optimizers, which let the coordinator use the changes of earlier rounds. No I/O."""
 
 from __future__ import annotations
 
@@ -14,32 +14,32 @@ from ._layout import ModelLayout
 from ._weights import Vector
 
 ServerState: TypeAlias = tuple[Vector, ...]
-"""What a server rule remembers: vectors of the size of the weights; none before the first round."""
+"""The state of a server optimizer: vectors of the size of the weights. It is empty before the first round."""
 
 
 class ServerRule(Protocol):
-    """Makes the weights of the next round from those that the learners' rule gave."""
+    """Computes the weights of the next round from the result of the aggregation rule."""
 
     def __call__(self, at: Vector, new: Vector, state: ServerState) -> tuple[Vector, ServerState]:
-        """The next weights and state, in float64; the arguments stay as they are.
+        """Return the next weights and state as float64, without changing the arguments.
 
         Args:
-            at: the weights that the round began with.
-            new: what the rule made of the learners' updates.
+            at: the weights at the start of the round.
+            new: the result of the aggregation rule.
             state: what this method returned in the last round, ``()`` in the first.
         """
         ...
 
 
 def momentum(beta: float = 0.9, rate: float = 1.0) -> ServerRule:
-    """Adds the changes of earlier rounds, which fade. A steady change comes to count ``rate / (1 - beta)`` times.
+    """Add server momentum: a decaying sum of earlier changes. A steady change counts ``rate / (1 - beta)`` times.
 
     Hsu et al. 2019, "Measuring the Effects of Non-Identical Data Distribution for Federated Visual Classification"
     (FedAvgM).
 
     Args:
-        beta: what remains of earlier changes after a round, from 0 to less than 1.
-        rate: the share of the sum that is added to the weights; above 0.
+        beta: the fraction of earlier changes that remains after a round, from 0 to less than 1.
+        rate: the server's learning rate, which multiplies the sum; above 0.
 
     Raises:
         ConfigurationError: an argument is out of its range.
@@ -48,14 +48,14 @@ def momentum(beta: float = 0.9, rate: float = 1.0) -> ServerRule:
 
 
 def adam(rate: float = 0.01, beta1: float = 0.9, beta2: float = 0.99, tau: float = 1e-3) -> ServerRule:
-    """Gives each weight a step of its own: about `rate` where the changes of all rounds agree, less where they differ.
+    """Give each weight an adaptive step: about `rate` where the rounds' changes agree, and less where they differ.
 
     Reddi et al. 2020, "Adaptive Federated Optimization", algorithm 2 (FedAdam).
 
     Args:
         rate: the length of a step, in units of the weights; above 0.
-        beta1: what remains of the mean change after a round, from 0 to less than 1.
-        beta2: what remains of the mean square after a round, from 0 to less than 1.
+        beta1: the decay factor of the mean change, from 0 to less than 1.
+        beta2: the decay factor of the mean squared change, from 0 to less than 1.
         tau: changes far smaller than this make smaller steps; above 0.
 
     Raises:
@@ -106,7 +106,7 @@ class _Adam:
     def __call__(self, at: Vector, new: Vector, state: ServerState) -> tuple[Vector, ServerState]:
         change = np.subtract(new, at, dtype=np.float64)
         before = state or (np.zeros_like(change), np.full_like(change, self.tau**2))
-        mean = self.beta1 * before[0]  # in place from here on: new memory costs more than the sums
+        mean = self.beta1 * before[0]  # The rest works in place, because allocation costs more than the sums.
         mean += (1 - self.beta1) * change
         square = np.square(change, out=change)
         square *= 1 - self.beta2

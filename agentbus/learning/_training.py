@@ -68,7 +68,7 @@ class Stage(NamedTuple):
 
 
 class TrainingState:
-    """What one `Federation` has trained so far.
+    """The progress of one `Federation`, across all its calls of `rounds`.
 
     Args:
         name: the federation's name.

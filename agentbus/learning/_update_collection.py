@@ -1,4 +1,4 @@
-"""How the updates of a round become new weights: openly, by a rule, or hidden from the coordinator, as a sum."""
+"""Collect the updates of a round and combine them, either in the clear or by secure aggregation."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ from .privacy._two_sums import TwoSumsServer
 from .privacy.masks import Masks
 
 LARGE = 1 << 20
-"""Bytes of weights that would hold up the event loop: the updates are combined in a thread."""
+"""Updates of more than this many bytes are combined in a thread, so that they do not block the event loop."""
 
 
 class RoundInput(NamedTuple):
-    """What a round begins with.
+    """The data with which a round starts.
 
     Attributes:
-        number: that of the round.
+        number: the number of the round.
         names: the learners that were drawn for it.
         expected: the divisor of a sum with noise.
         at: the vector of the shared arrays.
         forms: the types and shapes of the shared arrays.
-        keys: the learners' identities, if there are some. Each has one vote.
+        keys: the learners' public keys, if the realm has identities. Each identity has one vote.
         layout: the layout of the model.
         weights: the whole model.
         outdated: the learners of version 0.1, which receive and return the whole model.
@@ -56,14 +56,14 @@ class RoundInput(NamedTuple):
 
 @dataclass(slots=True)
 class RoundResult:
-    """What a round has brought.
+    """The result of one attempt at a round.
 
     Attributes:
         vector: the new weights; None if no update could be used.
-        outcomes: what became of each learner; empty for one that did its part in a round that failed.
+        outcomes: the outcome of each learner; empty for a learner that did its part in a round that failed.
         metrics: the means of the learners' metrics.
-        details: more about those that do not count.
-        failure: why there are no new weights, if that is not each learner's own fault.
+        details: the reason for each learner that does not count.
+        failure: why there are no new weights, unless the learners' own outcomes explain it.
         thawed: the positions of frozen arrays that training has changed. The round must then be repeated.
     """
 
@@ -87,11 +87,11 @@ class RoundResult:
 
     @property
     def passes(self) -> bool:
-        """Whether another try may bring new weights: not if each learner has failed by itself."""
+        """Whether another attempt may succeed, which is not so if every learner has failed by its own fault."""
         return bool(self.failure) or set(self.left_out.values()) <= {LATE, DIED}
 
     def done(self, number: int, evaluation: Mapping[str, float]) -> Done:
-        """As users see it."""
+        """Convert the result into the `Done` that users receive."""
         counted = tuple(name for name, outcome in self.outcomes.items() if outcome == COUNTED)
         return Done(
             number=number,
@@ -105,20 +105,20 @@ class RoundResult:
 
 
 class UpdateCollector(Protocol):
-    """A way to new weights."""
+    """Runs the training step of a round."""
 
     @property
     def compression(self) -> str:
-        """How the learners compress their changes; empty: not at all."""
+        """The spec of the compression that the learners apply; empty for none."""
         ...
 
     async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
-        """Has the learners train, and combines what they return."""
+        """Have the learners train, and combine their updates."""
         ...
 
 
 class PlainCollector:
-    """The coordinator sees each update."""
+    """Collects updates that the coordinator can read, and combines them with an aggregation rule."""
 
     def __init__(self, rule: AggregationRule, compress: Compression | None) -> None:
         self._rule = rule
@@ -126,7 +126,7 @@ class PlainCollector:
         self.compression = "" if compress is None else compress.spec()
 
     async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
-        """See `UpdateCollector`."""
+        """Have the learners train, and combine their updates."""
         updates: dict[str, Vector] = {}
         thawed: set[int] = set()
 
@@ -184,7 +184,7 @@ class PlainCollector:
 
 
 class SecureCollector:
-    """The coordinator sees the sum of the updates only.
+    """Collects updates by secure aggregation, so that the coordinator sees only their sum.
 
     Args:
         scheme: hides the updates.
@@ -198,7 +198,7 @@ class SecureCollector:
         self._noise = noise
 
     async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
-        """See `UpdateCollector`."""
+        """Have the learners train, and combine their updates."""
         outdated = [name for name in begun.names if name in begun.outdated]
         if outdated and self._noise is not None:
             found = await self._sum(asker, begun._replace(names=sorted(set(begun.names) - set(outdated))), terms)
@@ -260,7 +260,7 @@ class SecureCollector:
 
 
 def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:
-    """The learners of each identity together. Without identities, each by itself."""
+    """Group the learners by identity. Without identities, each learner is a group of its own."""
     groups: dict[bytes | str, list[str]] = {}
     for name in names:
         groups.setdefault(keys.get(name) or name, []).append(name)
@@ -272,7 +272,7 @@ def _vote(updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Vect
 
 
 def means(replies: Mapping[str, LearnerAnswer]) -> dict[str, float]:
-    """The mean of each metric, by the samples of those that have it."""
+    """Return the mean of each metric, weighted by the samples of the learners that report it."""
     sums: dict[str, tuple[float, int]] = {}
     for name in sorted(replies):
         samples = max(1, replies[name].reply.samples)

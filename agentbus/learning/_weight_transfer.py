@@ -1,11 +1,11 @@
-"""Bytes that are too large for a message: whoever wants them fetches them from memory to memory, in pieces.
+"""Transfer weights that are too large for one message directly from memory to memory, in chunks.
 
-The framework would carry large messages, too, but as content: it hashes them on both sides and writes them to the disk,
-which takes longer than the way itself.
+agentbus can carry large messages as content, but hashing them on both sides and writing them to disk takes longer than
+the transfer itself.
 
-The fetching node names a subject that only the two nodes know, and says up to which byte it is ready to take. The
-pieces come there without an envelope, one after the other: a broker keeps the order of one connection. If some are
-lost, the node asks for the rest on another subject.
+The receiver therefore names a subject that only the two nodes know, and the byte offset up to which it can receive. The
+chunks arrive there without an envelope and in order, because a broker preserves the order of one connection. If chunks
+are lost, the receiver requests the rest on a new subject.
 """
 
 from __future__ import annotations
@@ -29,24 +29,24 @@ if TYPE_CHECKING:
     from ..transports._interface import Headers
 
 PIECE = 512 << 10
-"""Bytes of a piece; what is not larger goes in one message."""
+"""The size of a chunk in bytes. Weights up to this size travel in the message itself."""
 ROOM = 16 << 20
-"""Bytes on their way to one node: a server closes a connection for which 64 MiB wait."""
+"""The most bytes in flight to one node. A nats-server closes a connection that has 64 MiB pending."""
 SILENT_S = 1.0
-"""Seconds without a piece after which the rest is asked for again."""
+"""Seconds without a chunk after which the rest is requested again."""
 GONE_S = 5.0
-"""Seconds without a piece after which the sender counts as gone."""
+"""Seconds without a chunk after which the sender counts as gone."""
 
 
 class _SendWindow(NamedTuple):
-    """How far a node has sent something to a subject, and how far it may."""
+    """The offset that a transfer has reached, and the offset up to which the receiver allows it."""
 
     at: int
     until: int
 
 
 class WeightServer:
-    """What one node has for others, and what it fetches: ``bus.shared(Depot)``."""
+    """Serves and downloads large weights. Each node has one instance, ``bus.shared(WeightServer)``."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -55,17 +55,17 @@ class WeightServer:
         self._fetching = 0
         bus.hear(full_name(FreightRequest), self._asked)
 
-    # -- giving ----------------------------------------------------------------------------------------------------
+    # -- serving ---------------------------------------------------------------------------------------------------
 
     def offer(self, data: memoryview) -> Freight:
-        """Keeps some bytes for those who get the returned message, until `withdraw`."""
+        """Serve these bytes until `withdraw`, to any node that has the returned message."""
         token = secrets.token_hex(12)
         self._goods[token] = data
         digest = sha256(data).digest() if self._bus.guard is not None else b""  # the pieces are not signed
         return Freight(inbox=self._bus.inbox, token=token, size=len(data), sha256=digest)
 
     def withdraw(self, freight: Freight) -> None:
-        """Gives it to nobody any more."""
+        """Stop serving the bytes of an offer."""
         self._goods.pop(freight.token, None)
 
     def _asked(self, inbound: Inbound) -> None:
@@ -80,7 +80,7 @@ class WeightServer:
                 self._bus.loop.create_task(work, name=f"{self._bus.node}: send weights")
 
     async def _send(self, subject: str, token: str) -> None:
-        """Sends as far as the other node is ready."""
+        """Send chunks up to the offset that the receiver allows."""
         transport = self._bus.transport
         with suppress(AgentBusError):  # the link is lost: the other node will ask again
             while (data := self._goods.get(token)) is not None:
@@ -92,21 +92,21 @@ class WeightServer:
                 end = min(at + PIECE, at + transport.max_payload, until, len(data))
                 transport.send(subject, bytes(data[at:end]))
                 self._ways[subject] = self._ways[subject]._replace(at=end)
-                await asyncio.sleep(0)  # what is sent by itself in a turn is written without a copy
+                await asyncio.sleep(0)  # A chunk that is alone in its loop iteration is written without a copy.
         del self._ways[subject]
 
     # -- fetching --------------------------------------------------------------------------------------------------
 
     async def fetch(self, freight: Freight, port: Port, moved: Callable[[], None] = lambda: None) -> memoryview:
-        """What another node offers. Cancel it to give up.
+        """Download the bytes that another node offers. Cancel the call to give up.
 
         Args:
-            port: in whose name it is asked for.
-            moved: called when a piece has come.
+            port: sends the requests.
+            moved: is called after each chunk.
 
         Raises:
-            NoResponders, DeadlineExceeded: the other node has gone, or withdrawn it.
-            Refused: it is not what was promised.
+            NoResponders, DeadlineExceeded: the other node has gone, or has withdrawn the offer.
+            Refused: the data is too large for this machine, or does not match its hash.
         """
         try:
             data = room(freight.size)
@@ -125,11 +125,11 @@ class WeightServer:
         finally:
             self._fetching -= 1
         if freight.sha256 and sha256(data).digest() != freight.sha256:
-            raise Refused("the weights that came are not those that were promised")
+            raise Refused("the received weights do not match their hash")
         return data
 
     async def _fetch(self, freight: Freight, port: Port, data: memoryview, done: int, moved: Callable[[], None]) -> int:
-        """Fetches from byte `done` on, until all is there or no piece comes. Returns how far it came."""
+        """Download from the offset `done` until the data is complete or no chunk arrives. Return the offset reached."""
         subject = f"{self._bus.inbox}.{secrets.token_hex(12)}"
         asked, gone, news = done, False, asyncio.Event()
 

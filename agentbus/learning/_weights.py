@@ -1,4 +1,4 @@
-"""The weights of a model: a list of numpy arrays. How they travel, and as one vector. Pure."""
+"""Convert the weights of a model, a list of numpy arrays, to bytes or to a single vector and back. No I/O."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from ..errors import ConfigurationError
 
 Array: TypeAlias = NDArray[Any]
 Weights: TypeAlias = Sequence[Array]
-"""What a model has learned: its arrays, in an order that all learners share."""
+"""The arrays of a model, in an order that all learners share."""
 Vector: TypeAlias = NDArray[np.floating[Any]]
-"""All weights one after the other: float64 if one of the arrays is, else float32."""
+"""All weights in one flat array: float64 if any array needs that precision, otherwise float32."""
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
 NUMBERS = frozenset(["b1", "i1", "i2", "i4", "i8", "u1", "u2", "u4", "u8", "f2", "f4", "f8", "c8", "c16"])
-"""Types that can be averaged, as numpy writes them after the order of bytes. Other packages add types of their own."""
+"""The dtypes that can be averaged, without their byte order. Other packages add dtypes that cannot."""
 
 
 class Form(NamedTuple):
-    """One array without its numbers.
+    """The type and shape of an array.
 
     Attributes:
-        dtype: as numpy writes it, with the order of bytes: ``<f4``.
+        dtype: numpy's type string, including the byte order, such as ``<f4``.
         shape: its dimensions.
     """
 
@@ -39,7 +39,7 @@ Forms: TypeAlias = tuple[Form, ...]
 
 
 def arrays(value: object, what: str) -> list[Array]:
-    """`value` as a list of arrays. Raises `ConfigurationError` if it is no list of arrays of numbers.
+    """Return `value` as a list of arrays. Raises `ConfigurationError` unless it is a list of numeric arrays.
 
     Args:
         what: the value's name, for the error.
@@ -61,17 +61,17 @@ def arrays(value: object, what: str) -> list[Array]:
 
 
 def forms(weights: Weights) -> Forms:
-    """The forms of some arrays, in the order of bytes in which they travel."""
+    """Return the type and shape of each array, in the little-endian byte order of the wire."""
     return tuple(Form(each.dtype.newbyteorder("<").str, each.shape) for each in weights)
 
 
 def pack(weights: Weights) -> bytes:
-    """The numbers of all arrays, without their forms."""
+    """Return the numbers of all arrays as bytes, without types and shapes."""
     return bytes(packed(weights))
 
 
 def packed(weights: Weights) -> memoryview:
-    """The same, in memory that numpy gets: of large pages, which is several times faster."""
+    """Like `pack`, but several times faster, because numpy allocates the memory in huge pages."""
     whole = room(sum(each.nbytes for each in weights))
     at = 0
     for each in weights:
@@ -83,12 +83,12 @@ def packed(weights: Weights) -> memoryview:
 
 
 def room(size: int) -> memoryview:
-    """Memory for so many bytes, with anything in it."""
+    """Allocate `size` bytes of uninitialized memory."""
     return np.empty(size, np.uint8).data
 
 
 def unpack(of: Forms, data: Bytes) -> list[Array]:
-    """The arrays of these forms; they share `data`, so they are read-only. Raises `ValueError`."""
+    """Return read-only arrays of these forms that share the memory of `data`. Raises `ValueError`."""
     found: list[Array] = []
     at = 0
     for dtype, shape in of:
@@ -103,7 +103,7 @@ def unpack(of: Forms, data: Bytes) -> list[Array]:
 
 
 def flat(weights: Weights) -> Vector:
-    """All weights as one vector. A complex number has two places: its real and its imaginary part."""
+    """Join all weights into one vector. A complex number takes two places, for its real and imaginary parts."""
     if not weights:
         return np.zeros(0, np.float32)
     kind = np.float64 if any(_is_wide(each.dtype) for each in weights) else np.float32
@@ -112,7 +112,7 @@ def flat(weights: Weights) -> Vector:
 
 
 def shaped(vector: Vector, like: Weights) -> list[Array]:
-    """The arrays that `vector` stands for, of the types and shapes of `like`.
+    """Split a vector into arrays with the types and shapes of `like`.
 
     Integers and booleans are rounded, and stay within the limits of their types.
     """
@@ -131,7 +131,7 @@ def shaped(vector: Vector, like: Weights) -> list[Array]:
 
 
 def fault(weights: Weights, like: Forms) -> str:
-    """What is wrong with weights that should have these forms: ``"wrong shape"``, ``"not finite"``, or nothing."""
+    """Check weights against the expected forms. Return ``"wrong shape"``, ``"not finite"`` or an empty string."""
     have = [(each.shape, each.dtype.kind == "c") for each in weights]
     if have != [(shape, "c" in dtype) for dtype, shape in like]:  # a complex number is two numbers
         return "wrong shape"

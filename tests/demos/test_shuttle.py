@@ -92,7 +92,7 @@ def test_a_file_of_ones_own_on_ones_own_broker(tmp_path: Path, broker: NatsServe
     ("words", "says"),
     [
         (["--detectors", "0"], "--detectors 0: use 1 to 64"),
-        (["--kill", "--detectors", "1"], "--kill needs two detectors"),
+        (["--kill", "--detectors", "1"], "--kill needs at least two detectors"),
         (["--limit", "0"], "--limit 0: use 1 or more"),
         (["--threshold", "2"], "--threshold 2.0: scores are from 0 to 1"),
         (["--label", "x"], "--label goes with --data"),

@@ -163,7 +163,7 @@ def test_no_usable_update_is_an_error_that_names_the_reasons():
         ({"start": [np.array([np.inf])]}, "not finite"),
         ({"rule": median(), "privacy": masks(threshold=2)}, "must see single updates"),
         ({"compress": eight_bit(), "privacy": masks(threshold=2)}, "leave one out"),
-        ({"plan": {"model": object()}}, "the learners can be told numbers"),
+        ({"plan": {"model": object()}}, "Use numbers, strings"),
     ],
 )
 def test_arguments_that_can_not_work(options, text):

@@ -1,7 +1,7 @@
-"""``python -m agentbus.demos.learn``: agents learn to read handwritten digits from one another.
+"""The command line of the learning demo, ``python -m agentbus.demos.learn``.
 
-Exit status: 0 when all have learned, and those that left came back; 1 when not, or when the run failed; 2 for wrong
-options; 130 after Ctrl-C, 143 after SIGTERM.
+The exit status is 0 if all learners have improved and the killed learners came back, 1 if not or if the run failed, 2
+for invalid options, 130 after Ctrl-C, and 143 after SIGTERM.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ._screen import INTRODUCTION, LearningLiveView, LearningLog, show_result
 
 
 def main() -> int:
-    """Runs the demo as the command line says; returns the exit status."""
+    """Parse the command line, run the demo, and return the exit status."""
     return run(parse())
 
 

@@ -1,7 +1,7 @@
-"""Handwritten digits, parted among learners, and a small network that reads them.
+"""A data set of handwritten digits, its partition among learners, and a small neural network that classifies it.
 
-Optical Recognition of Handwritten Digits, 1,797 images of 8 x 8 pixels; ``agentbus/demos/data/LICENSE.txt`` says where
-they are from.
+The data set is Optical Recognition of Handwritten Digits, with 1,797 images of 8 x 8 pixels.
+``agentbus/demos/data/LICENSE.txt`` gives its source.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ Floats: TypeAlias = NDArray[np.floating[Any]]
 
 FILE = Path(__file__).parents[1] / "data" / "digits.csv.gz"
 TRAINING = 1437
-"""Images to learn from; the others are for tests."""
+"""The number of training images. The other images are the test set."""
 HIDDEN = 32
-"""Neurons between pixels and digits."""
+"""The number of neurons in the hidden layer."""
 
 
 class Images(NamedTuple):
-    """Some images, one a row.
+    """A set of images, one in each row.
 
     Attributes:
         x: 64 pixels each, from 0 to 1.
@@ -35,10 +35,10 @@ class Images(NamedTuple):
 
 
 def load(kind: str = "f4") -> tuple[Images, Images]:
-    """The images to learn from, and those for tests, in an order that is always the same.
+    """Return the training images and the test images, always in the same order.
 
     Args:
-        kind: the numpy type of the pixels, so of all that is computed from them: ``"f4"`` or ``"f8"``.
+        kind: the dtype of the pixels, and so of everything computed from them: ``"f4"`` or ``"f8"``.
     """
     table = np.loadtxt(FILE, delimiter=",", dtype=np.int64)
     np.random.default_rng(0).shuffle(table)
@@ -47,14 +47,15 @@ def load(kind: str = "f4") -> tuple[Images, Images]:
 
 
 def parts(images: Images, learners: int, *, iid: bool = True, seed: int = 0) -> list[Images]:
-    """A part of the images for each learner.
+    """Partition the images among the learners.
 
     Args:
-        images: all of them.
-        learners: how many.
-        iid: at random. Otherwise each has two shards of the images sorted by digit, so that it knows two to four digits
-            (McMahan et al. 2017, "Communication-Efficient Learning of Deep Networks from Decentralized Data").
-        seed: of the random choice.
+        images: the images to partition.
+        learners: the number of learners.
+        iid: whether to partition at random. Otherwise each learner gets two shards of the images sorted by digit, and
+            so sees two to four digits (McMahan et al. 2017, "Communication-Efficient Learning of Deep Networks from
+            Decentralized Data").
+        seed: the seed of the random choice.
     """
     rng = np.random.default_rng(seed)
     count = len(images.y)
@@ -65,7 +66,7 @@ def parts(images: Images, learners: int, *, iid: bool = True, seed: int = 0) -> 
 
 
 def start(kind: str = "f4", seed: int = 0) -> list[Floats]:
-    """The weights of an untrained network: matrix and offsets of its two layers."""
+    """Return the initial weights: the matrix and the biases of each of the two layers."""
     rng = np.random.default_rng(seed)
     return [
         array.astype(kind)
@@ -77,15 +78,15 @@ def start(kind: str = "f4", seed: int = 0) -> list[Floats]:
 def train(
     weights: Sequence[Floats], images: Images, *, epochs: int = 1, rate: float = 0.1, batch: int = 16, seed: int = 0
 ) -> tuple[list[Floats], float]:
-    """New weights after stochastic gradient descent, and the mean cross-entropy of the last epoch.
+    """Run stochastic gradient descent. Return the new weights, and the mean cross-entropy of the last epoch.
 
     Args:
-        weights: those to begin with; they stay as they are.
-        images: to learn from.
+        weights: the initial weights, which are not changed.
+        images: the training data.
         epochs: how often each image is seen.
-        rate: the length of a step.
-        batch: images in a step.
-        seed: of the images' order.
+        rate: the learning rate.
+        batch: the number of images in each step.
+        seed: the seed for shuffling the images.
     """
     new, rng, loss = [each.copy() for each in weights], np.random.default_rng(seed), 0.0
     out = new[2]
@@ -106,7 +107,7 @@ def train(
 
 
 def accuracy(weights: Sequence[Floats], images: Images) -> float:
-    """The share of the images that the network reads right."""
+    """Return the fraction of the images that the network classifies correctly."""
     return float((_read(weights, images.x)[1].argmax(1) == images.y).mean())
 
 

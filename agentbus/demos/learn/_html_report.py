@@ -1,4 +1,4 @@
-"""The page that shows a run: one HTML file, and nothing that it loads. Pure."""
+"""The HTML report of the learning demo, which plots each learner's accuracy and the times when it was online."""
 
 from __future__ import annotations
 
@@ -12,17 +12,13 @@ WIDTH, LEFT, RIGHT, TOP = 1100.0, 190.0, 170.0, 44.0
 HEIGHT, LANE = 360.0, 22.0
 STAYS = "#9db4cc"
 LEAVES = ("#d55e00", "#0072b2", "#009e73", "#cc79a7", "#e69f00", "#56b4e9")
-"""Colours that people of all kinds of colour vision can tell apart (M. Okabe and K. Ito 2008)."""
+"""Colours that people with any kind of colour vision can tell apart (M. Okabe and K. Ito 2008)."""
 TOGETHER = 0.09
-"""Learners that leave or come back within that share of the time are told of together."""
+"""Learners that leave or return within this fraction of the run's duration share one label."""
 
 
 class AccuracyPlot:
-    """One plot.
-
-    Args:
-        story: what happened.
-    """
+    """Plots each learner's accuracy over time, above a lane that shows when the learner was online."""
 
     def __init__(self, story: LearningHistory) -> None:
         self._story = story
@@ -53,7 +49,7 @@ class AccuracyPlot:
         return self._bottom - HEIGHT * accuracy
 
     def _axes(self) -> None:
-        self._canvas.text(LEFT, TOP - 24, "Share of new images that each learner reads right", bold=True)
+        self._canvas.text(LEFT, TOP - 24, "Accuracy of each learner on new images", bold=True)
         for percent in range(0, 101, 20):
             y = self._y(percent / 100)
             self._canvas.line((LEFT, y), (WIDTH - RIGHT, y), GRID)
@@ -63,7 +59,7 @@ class AccuracyPlot:
             self._canvas.text(self._x(at_s), self._bottom + 18, f"{at_s} s", anchor="middle", fill=FAINT)
 
     def _away(self) -> None:
-        """A band while learners are away, and words above it."""
+        """Draw a labelled band over the time in which learners are offline."""
         absences = [absence for track in self._story.tracks.values() for absence in track.absences]
         for absence in absences:
             left, right = self._x(absence.from_s), self._x(absence.until_s or self._end_s)
@@ -78,20 +74,20 @@ class AccuracyPlot:
         from_s, until_s = max(leave, default=0.0), min(back, default=self._end_s)
         if leave and from_s < until_s and (missing := self._missing()):
             x, y = self._x((from_s + until_s) / 2), self._y(0.5)
-            self._canvas.text(x, y, "nobody there has", anchor="middle")
+            self._canvas.text(x, y, "no live learner has", anchor="middle")
             self._canvas.text(x, y + 17, f"images of {missing}", anchor="middle")
 
     def _missing(self) -> str:
-        """The digits that only those that left have images of."""
+        """List the digits of which only the killed learners have images."""
         tracks = self._story.tracks.values()
         there = {digit for track in tracks if not track.absences for digit in track.digits}
         return ", ".join(str(digit) for digit in sorted({digit for track in tracks for digit in track.digits} - there))
 
     def _without(self) -> None:
-        """What is reached without the others, as lines with their names on the right."""
+        """Draw the two baselines, central training and a learner alone, with labels on the right."""
         story = self._story
         for accuracy, above, below in (
-            (story.together, "a plain loop with", "all images in one place"),
+            (story.together, "central training with", "all images in one place"),
             (story.one_alone, "one learner alone,", "on average"),
         ):
             y = self._y(accuracy)
@@ -101,8 +97,7 @@ class AccuracyPlot:
             self._canvas.text(WIDTH - RIGHT + 8, y + 32, below, fill=FAINT, size=11)
 
     def _curve(self, name: str, track: LearnerHistory) -> None:
-        """The accuracy: a line for each time that the learner was there, a cross where it was killed, a dot where it
-        came back."""
+        """Draw a learner's accuracy while it was online, with a cross where it was killed and a dot where it returned."""
         colour, width = self._colours.get(name, STAYS), 2.2 if name in self._colours else 1.5
         from_s = 0.0
         for absence in [*track.absences, None]:
@@ -125,8 +120,8 @@ class AccuracyPlot:
         y = self._lanes - 12
         self._canvas.text(12, y, "learner", bold=True)
         self._canvas.text(92, y, "has digits", bold=True)
-        self._canvas.text(LEFT, y, "when it was there", bold=True)
-        self._canvas.text(WIDTH - RIGHT + 8, y, "reads at the end", bold=True)
+        self._canvas.text(LEFT, y, "when it was online", bold=True)
+        self._canvas.text(WIDTH - RIGHT + 8, y, "final accuracy", bold=True)
 
     def _lane(self, name: str, track: LearnerHistory, y: float) -> None:
         colour = self._colours.get(name, STAYS)
@@ -145,7 +140,7 @@ class AccuracyPlot:
 
 
 def _groups(times: Sequence[float], near_s: float) -> list[list[float]]:
-    """The times in order, those near one another together."""
+    """Sort the times, and group those that are close together."""
     groups: list[list[float]] = []
     for at_s in sorted(times):
         if groups and at_s - groups[-1][0] <= near_s:
@@ -156,7 +151,7 @@ def _groups(times: Sequence[float], near_s: float) -> list[list[float]]:
 
 
 def page(story: LearningHistory) -> str:
-    """The whole file."""
+    """Return the report as a self-contained HTML page."""
     plan = story.plan
     return html_page(
         f"{plan.agents} learners teach one another to read",

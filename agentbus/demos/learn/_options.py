@@ -1,4 +1,4 @@
-"""The options of the demo."""
+"""The command-line options of the learning demo, and the plan that follows from them."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from .._option_parsing import parsed
 
 REALM = "learn"
 LEAVE_AT, AWAY = 0.35, 0.15
-"""A third of the learners leave after that share of the rounds, and are away for that share of the time."""
+"""A third of the learners are killed after `LEAVE_AT` of the rounds, and stay away for `AWAY` of the run's time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LearningPlan:
-    """See `options`."""
+    """The options of one run, and the schedule that follows from them."""
 
     agents: int = 9
     rounds: int = 100
@@ -28,12 +28,12 @@ class LearningPlan:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The learners."""
+        """The names of the learners."""
         return tuple(f"learner-{number}" for number in range(1, self.agents + 1))
 
     @property
     def leavers(self) -> frozenset[str]:
-        """Those that are killed, and come back."""
+        """The learners that are killed and come back."""
         return frozenset(random.Random(self.seed).sample(self.names, self.agents // 3))
 
     @property
@@ -51,19 +51,21 @@ REPORT = Path("agentbus-learn.html")
 
 
 def add_options(parser: ArgumentParser) -> None:
-    """All but ``--json``, which every command has."""
-    parser.add_argument("--agents", type=int, default=9, metavar="N", help="how many learn (default 9)")
-    parser.add_argument("--rounds", type=int, default=100, metavar="N", help="how long they do (default 100)")
-    parser.add_argument("--pace", type=float, default=5.0, metavar="R", help="rounds a second at most (default 5)")
-    parser.add_argument("--seed", type=int, default=1, help="chooses who has which images, and who leaves (default 1)")
-    parser.add_argument("--secure", action="store_true", help="with identities: TLS, permissions, signed frames")
+    """Add all options except ``--json``, which every command has."""
+    parser.add_argument("--agents", type=int, default=9, metavar="N", help="number of learners (default 9)")
+    parser.add_argument("--rounds", type=int, default=100, metavar="N", help="number of training rounds (default 100)")
+    parser.add_argument("--pace", type=float, default=5.0, metavar="R", help="maximum rounds per second (default 5)")
     parser.add_argument(
-        "--report", type=Path, default=REPORT, metavar="FILE", help=f"the page with the plot (default {REPORT})"
+        "--seed", type=int, default=1, help="random seed for the split of the images and for who is killed (default 1)"
+    )
+    parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
+    parser.add_argument(
+        "--report", type=Path, default=REPORT, metavar="FILE", help=f"where to write the HTML report (default {REPORT})"
     )
 
 
 def check(options: Namespace) -> None:
-    """Raises `ValueError` when they make no sense."""
+    """Raise `ValueError` if the options are invalid."""
     if not 3 <= options.agents <= 32:
         raise ValueError(f"--agents {options.agents}: use 3 to 32")
     if not 10 <= options.rounds <= 1000:
@@ -80,6 +82,6 @@ def check(options: Namespace) -> None:
 
 
 def parse(words: Sequence[str] | None = None) -> Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     about = "Agents learn to read handwritten digits from one another, while some leave and come back."
     return parsed("agentbus.demos.learn", about, add_options, check, words)

@@ -1,4 +1,4 @@
-"""What happened in a run, learner by learner, and what came of it. Pure."""
+"""Record each learner's rounds and absences, and compute the result of the learning demo. No I/O."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from ._options import LearningPlan
 
 
 class RoundReport(NamedTuple):
-    """A round, as one learner has told it.
+    """One learner's report of a round.
 
     Attributes:
-        at_s: when it was over, in seconds since the first one was.
-        number: from 1.
-        loss: of its training on its own images; None if it took the model over from another one.
-        accuracy: the share of held-out images that its model reads right.
-        counted: whose models are in it.
-        left_out: whose are not, and why.
+        at_s: when the round ended, in seconds since the end of the first round.
+        number: the number of the round, from 1.
+        loss: the training loss on the learner's own images; None if it took over another learner's model.
+        accuracy: the fraction of the test images that its model classifies correctly.
+        counted: the learners whose models were averaged.
+        left_out: the other learners, with the reasons.
     """
 
     at_s: float
@@ -32,7 +32,7 @@ class RoundReport(NamedTuple):
 
 @dataclass(slots=True)
 class Absence:
-    """From when until when a learner was away; None: it still is."""
+    """The time during which a learner was offline. `until_s` is None while it is still offline."""
 
     from_s: float
     until_s: float | None = None
@@ -40,11 +40,11 @@ class Absence:
 
 @dataclass(slots=True)
 class LearnerHistory:
-    """One learner's way.
+    """The progress of one learner.
 
     Attributes:
-        digits: those that it has images of.
-        rounds: what it has told.
+        digits: the digits of which it has images.
+        rounds: its reports.
         absences: when it was away.
         finished: whether it has the model of the last round.
     """
@@ -61,23 +61,23 @@ class LearnerHistory:
 
     @property
     def accuracy(self) -> float:
-        """That of its newest model."""
+        """The accuracy of the learner's newest model."""
         return self.rounds[-1].accuracy if self.rounds else 0.0
 
 
 class LearningHistory:
-    """A run so far.
+    """The state of a run, built from the learners' reports.
 
     Args:
-        plan: what was to happen.
-        digits: those that each learner has images of, by name.
+        plan: the options of the run.
+        digits: the digits of which each learner has images, by name.
 
     Attributes:
-        tracks: the learners', by name.
+        tracks: the progress of each learner, by name.
         alone: the accuracy that each learner has without the others.
-        together: that of a plain loop over all images.
-        end_s: when the last thing happened.
-        closed: whether what is told no longer counts: the processes end.
+        together: the accuracy of central training on all images.
+        end_s: the time of the latest event.
+        closed: whether the run is over, so that further reports are ignored.
     """
 
     def __init__(self, plan: LearningPlan, digits: Mapping[str, Sequence[int]]) -> None:
@@ -90,7 +90,7 @@ class LearningHistory:
         self._began_s: float | None = None
 
     def hear(self, name: str, facts: Mapping[str, Any], now_s: float) -> bool:
-        """Notes what a learner's process has told. Returns whether it is news."""
+        """Record a message from a learner's process, and return whether it has changed the history."""
         word, track = facts["word"], self.tracks[name]
         if self.closed or word not in ("round", "finished", "ended") or (word == "ended" and not track.rounds):
             return False
@@ -115,18 +115,18 @@ class LearningHistory:
 
     @property
     def number(self) -> int:
-        """The newest round that is over somewhere."""
+        """The highest round that any learner has completed."""
         return max((track.rounds[-1].number for track in self.tracks.values() if track.rounds), default=0)
 
     @property
     def finished(self) -> bool:
-        """Whether all have the last model, and those that were to leave have been away."""
+        """Whether all learners have the final model, and all planned absences have happened."""
         left = all(self.tracks[name].absences for name in self.plan.leavers)
         return left and all(track.finished for track in self.tracks.values())
 
     @property
     def accuracy(self) -> float:
-        """The mean of all learners' that are there."""
+        """The mean accuracy of the learners that are online."""
         there = [track.accuracy for track in self.tracks.values() if track.rounds and not track.away]
         return fmean(there or [0.0])
 
@@ -137,11 +137,11 @@ class LearningHistory:
 
     @property
     def ok(self) -> bool:
-        """Whether all have learned from one another, and those that left came back."""
+        """Whether the run has finished, and every learner beats the mean accuracy of learning alone."""
         return self.finished and min(track.accuracy for track in self.tracks.values()) > self.one_alone
 
     def as_json(self) -> dict[str, Any]:
-        """The result, for programs."""
+        """Return the result for ``--json``."""
         return {
             "ok": self.ok,
             "elapsed_s": round(self.end_s, 3),

@@ -1,4 +1,4 @@
-"""A run from beginning to end: a broker, the learners' processes, those that leave, and what one learns without."""
+"""Run the learning demo: start a broker and the learners, kill some of them, and compute the baselines."""
 
 from __future__ import annotations
 
@@ -18,29 +18,29 @@ from ._options import REALM, LearningPlan
 from ._run_history import LearningHistory
 
 STALLED_S = 90.0
-"""Seconds without a word from any learner after which a run has failed."""
+"""A run fails after this many seconds without a report from any learner."""
 
 
 class LearningScreen(Protocol):
-    """What shows a run."""
+    """Displays the progress."""
 
     def show(self, story: LearningHistory) -> None:
-        """Shows it: something has happened."""
+        """Display the history after it has changed."""
         ...
 
 
 async def perform(plan: LearningPlan, folder: Path, screen: LearningScreen) -> LearningHistory:
-    """Runs a plan.
+    """Run the demo, and return its history.
 
     Args:
-        plan: the plan.
-        folder: an empty one, for logs and keys.
-        screen: told of all that happens.
+        plan: the options of the run.
+        folder: an empty folder for logs and keys.
+        screen: displays the progress.
 
     Raises:
-        ServerFailed: the broker is not up.
+        ServerFailed: the broker does not start.
         MemberFailed: a learner's process does not stay up.
-        Stalled: the learners do not go on.
+        Stalled: the learners make no progress.
     """
     training, tests = load()
     owned = dict(zip(plan.names, parts(training, plan.agents, iid=False, seed=plan.seed), strict=True))
@@ -82,11 +82,11 @@ async def _work(story: LearningHistory, crew: ChildProcesses, news: asyncio.Even
                 await news.wait()
         except TimeoutError:
             tails = "\n".join(f"{name}: {crew.tail(name)}" for name in plan.names)
-            raise Stalled(f"no learner went on for {STALLED_S:g} s. The logs end:\n{tails}") from None
+            raise Stalled(f"no learner made progress for {STALLED_S:g} s. The logs end:\n{tails}") from None
 
 
 async def _without(story: LearningHistory, owned: Mapping[str, Images], training: Images, tests: Images) -> None:
-    """What each learner reaches alone, and a plain loop with all images, in as many rounds."""
+    """Compute the baselines: each learner alone, and central training on all images, for the same number of rounds."""
 
     def learn(images: Images) -> float:
         return accuracy(train(start(), images, epochs=story.plan.rounds)[0], tests)
@@ -98,9 +98,9 @@ async def _without(story: LearningHistory, owned: Mapping[str, Images], training
 
 @asynccontextmanager
 async def _broker(plan: LearningPlan, folder: Path) -> AsyncGenerator[Callable[[str], Sequence[str]]]:
-    """A broker, for as long as the context is open; gives the arguments that tell a learner how to reach it."""
+    """Run a broker until the context ends. Yield a function that returns a learner's connection arguments."""
     if plan.secure:
-        from agentbus.demos._temporary_realm import secured  # which needs the extra
+        from agentbus.demos._temporary_realm import secured  # Needs the extra.
         from agentbus.security.realm._permissions import Layout
 
         async with secured(folder, Layout(realm=REALM)) as keys:

@@ -1,4 +1,4 @@
-"""What people see: a live table on a terminal, plain lines elsewhere, and a few lines at the end."""
+"""The output of the learning demo: a live table on a terminal, plain lines elsewhere, and a summary at the end."""
 
 from __future__ import annotations
 
@@ -24,27 +24,27 @@ INTRODUCTION = (
 
 
 class LearningLog:
-    """A line a second, for logs and pipes."""
+    """Prints one line per second, for logs and pipes."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._shown_s = -LINE_S
 
     def show(self, story: LearningHistory) -> None:
-        """Prints a line when it is time, and the last one always."""
+        """Print a line if one is due. The final line is always printed."""
         if time.monotonic() - self._shown_s >= LINE_S or story.finished:
             self._shown_s = time.monotonic()
             self._console.print(sentence(story), highlight=False, soft_wrap=True)
 
 
 class LearningLiveView:
-    """A table of the learners, changed in place."""
+    """Shows a table of the learners that updates in place."""
 
     def __init__(self, live: Live) -> None:
         self._live = live
 
     def show(self, story: LearningHistory) -> None:
-        """Draws it."""
+        """Redraw the table."""
         table = Table(box=None, padding=(0, 2, 0, 0))
         for column in ("", "digits", "round", "loss", "accuracy", "", "included"):
             table.add_column(column, justify="right" if column in ("round", "loss", "accuracy") else "left")
@@ -65,7 +65,7 @@ def _cells(track: LearnerHistory) -> Iterable[str | Text]:
 
 
 def sentence(story: LearningHistory) -> str:
-    """How far they are, in a line."""
+    """Describe the progress in one line."""
     if not story.number:
         return f"{story.plan.agents} learners start"
     there = [track.rounds[-1] for track in story.tracks.values() if track.rounds and not track.away]
@@ -95,7 +95,7 @@ def _number(name: str) -> int:
 
 
 def show_result(console: Console, story: LearningHistory, report: Path) -> None:
-    """Prints what came of it, and where the plot is."""
+    """Print the accuracies, the path of the report, and the option that changes that path."""
     plan, worst = story.plan, min(track.accuracy for track in story.tracks.values())
     alone, together = f"{story.one_alone:.1%}", f"{story.together:.1%}"
     lines = (

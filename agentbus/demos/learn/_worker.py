@@ -1,6 +1,6 @@
-"""One learner in a process of its own: ``python -m agentbus.demos.learn._worker NAME ...``, started by `performance`.
+"""Run one learner in a child process: ``python -m agentbus.demos.learn._worker NAME ...``.
 
-But for `ParentPipe` and the pace, this is what a program on each of your machines looks like.
+Apart from `ParentPipe` and the pacing, this is the program that you would run on each of your machines.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from ._digits import Images, accuracy, load, parts, start, train
 
 
 class DigitLearner(Learner):
-    """Learns to read digits from its own images.
+    """Learns to classify digits from its own images.
 
     Args:
-        images: these.
-        pace: rounds a second at most, for those who watch: the training takes a few milliseconds.
+        images: the learner's training data.
+        pace: the most rounds per second. Training takes only milliseconds, which would be too fast to watch.
     """
 
     federation = "digits"
@@ -33,7 +33,7 @@ class DigitLearner(Learner):
         self._round_s = 1.0 / pace
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """See each image once."""
+        """Train for one epoch."""
         over_s = time.monotonic() + self._round_s
         new, loss = train(weights, self._images, seed=plan.number)
         time.sleep(max(0.0, over_s - time.monotonic()))
@@ -41,7 +41,7 @@ class DigitLearner(Learner):
 
 
 async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
-    """Learns, and tells of each round; then stays until SIGTERM, or until the demo is gone."""
+    """Train and report each round. Then stay online until SIGTERM, or until the demo exits."""
     training, tests = load()
     part: int = arguments.part
     images = parts(training, arguments.agents, iid=False, seed=arguments.seed)[part]
@@ -68,27 +68,27 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
 
 
 def node_of(arguments: argparse.Namespace, gossip: Gossip) -> Node:
-    """The node: of an identity, or of a name."""
+    """Create the node, with an identity if one is given."""
     agents = {"membership": Membership(local()), arguments.name: gossip}
     if arguments.identity:
-        from agentbus.security import Identity  # which needs the extra
+        from agentbus.security import Identity  # Needs the extra.
 
         return Node(identity=Identity.load(arguments.identity), agents=agents)
     return Node(arguments.url, realm=arguments.realm, name=arguments.name, agents=agents)
 
 
 def main() -> None:
-    """Runs the learner that the arguments say."""
+    """Parse the arguments, and run the learner."""
     parser = argparse.ArgumentParser(prog="python -m agentbus.demos.learn._worker", description=__doc__)
     parser.add_argument("name")
-    parser.add_argument("--part", type=int, required=True, help="which of the parts of the images it has, from 0")
+    parser.add_argument("--part", type=int, required=True, help="index of this learner's part of the images")
     parser.add_argument("--agents", type=int, required=True, help="how many parts there are")
     parser.add_argument("--rounds", type=int, required=True)
     parser.add_argument("--pace", type=float, required=True)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--url")
     parser.add_argument("--realm", default="default")
-    parser.add_argument("--identity", help="the file of an identity, in place of the two above")
+    parser.add_argument("--identity", help="identity file, instead of --url and --realm")
     arguments = parser.parse_args()
     configure("info", json=True)
     asyncio.run(host(arguments, ParentPipe(arguments.name)))

@@ -1,13 +1,13 @@
-"""The network that repairs itself: twelve agents score a Space Shuttle's telemetry, and things go wrong.
+"""The self-healing demo: twelve agents score a Space Shuttle's telemetry while faults are injected.
 
-Twelve processes, each a node with four agents: `Membership` (who is alive), `Detection` (who is not what it should
-be), `Healer` (what to do about it) and a `Scorer` (the work, shard by shard, with its state checkpointed). Three
-nats-servers in a cluster. While they work, the demo kills one, stops one, has one lie and one slow down, kills the
-broker that leads the streams, and cuts a third of them off. The answer must be that of a plain loop, record for record.
+Each of the twelve processes is a node with four agents. `Membership` tracks which nodes are alive, `Detection` finds
+faulty nodes, `Healer` decides what to do about them, and `Scorer` does the work in shards with checkpoints. Three
+nats-servers form a cluster. The demo kills one agent, freezes one, makes one lie and one slow, kills the broker that
+leads the streams, and disconnects a third of the agents. Every score must still equal that of a plain loop.
 
-``agentbus demo heal`` runs it. Read in this order: `scoring` (the work), `scorer` and `worker`
-(the program that survives), `mischief` and `faults` (what goes wrong), `answer` and `ledger` (what is right), `outcome`
-(what is measured). The rest starts processes and draws pictures.
+``agentbus demo heal`` runs the demo. Read `_scoring` (the work), `_worker` (the program that survives the faults),
+`_fault_injection`, `_expected_result` and `_fault_outcomes` (the measurements), in this order. The other modules start
+processes and show the results.
 """
 
 __all__: list[str] = []

@@ -1,7 +1,7 @@
-"""``python -m agentbus.demos.selfhealing``: see `agentbus.demos.selfhealing`.
+"""The command line of the self-healing demo, ``python -m agentbus.demos.selfhealing``.
 
-Exit status: 0 when every fault was healed and the answer is the plain loop's; 1 when not, or when the run failed; 2 for
-wrong options or data; 130 after Ctrl-C, 143 after SIGTERM.
+The exit status is 0 if every fault was healed and all scores are correct, 1 if not or if the run failed, 2 for invalid
+options or data, 130 after Ctrl-C, and 143 after SIGTERM.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from ._summary import HealingResult
 
 
 def main() -> int:
-    """Runs the demo as the command line says; returns the exit status."""
+    """Parse the command line, run the demo, and return the exit status."""
     return run(parse())
 
 

@@ -1,4 +1,4 @@
-"""What a run stands on: its brokers, and how a node connects to them. Plain, or in a realm of identities."""
+"""Start the broker cluster of a run, with or without identities, and connect nodes to it."""
 
 from __future__ import annotations
 
@@ -17,48 +17,39 @@ if TYPE_CHECKING:
 
 
 class Brokers(Protocol):
-    """See `start_brokers`."""
+    """A running cluster, and the way to connect to it."""
 
     @property
     def cluster(self) -> Cluster:
-        """The brokers."""
+        """The cluster of nats-servers."""
         ...
 
     def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
-        """A node in this process."""
+        """Create a node in this process."""
         ...
 
     def words(self, name: str) -> Sequence[str]:
-        """The arguments that tell an agent's process who it is; in each of its lives the same."""
+        """Return the connection arguments for an agent's process. They stay the same across restarts."""
         ...
 
 
 class PlainBrokers:
-    """Whoever knows the brokers' password is let in, and believed.
-
-    Args:
-        cluster: the brokers.
-    """
+    """A cluster without identities, which trusts every client that knows the password."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
 
     def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
-        """See `Brokers`."""
+        """Create a node in this process."""
         return Node(self.cluster.url, realm=REALM, name=name, agents=agents)
 
     def words(self, name: str) -> Sequence[str]:
-        """See `Brokers`."""
+        """Return the connection arguments for an agent's process. They stay the same across restarts."""
         return ("--realm", REALM)
 
 
 class SecureBrokers:
-    """Each process has an identity of its own, which says what its node may host; a `Brokers`.
-
-    Args:
-        plan: who there is.
-        keys: the realm.
-    """
+    """A cluster for ``--secure``. Each process has an identity that lists the agents which its node may host."""
 
     def __init__(self, plan: HealingPlan, keys: TemporaryRealm) -> None:
         self._keys = keys
@@ -66,23 +57,23 @@ class SecureBrokers:
 
     @property
     def cluster(self) -> Cluster:
-        """See `Brokers`."""
+        """The cluster of nats-servers."""
         return self._keys.cluster
 
     def node(self, name: str, agents: Mapping[str, Agent]) -> Node:
-        """See `Brokers`."""
+        """Create a node in this process."""
         from agentbus.security import Identity  # Needs the extra.
 
         return Node(identity=Identity.load(self._keys.identity(name, tuple(agents), (JOB,))), agents=agents)
 
     def words(self, name: str) -> Sequence[str]:
-        """See `Brokers`."""
+        """Return the connection arguments for an agent's process. They stay the same across restarts."""
         return ("--identity", str(self._files[name]))
 
 
 @asynccontextmanager
 async def start_brokers(plan: HealingPlan, folder: Path) -> AsyncGenerator[Brokers]:
-    """The brokers of a run in a folder, for as long as the context is open. Raises `ServerFailed`."""
+    """Run the brokers in a folder until the context ends. Raises `ServerFailed` if they do not start."""
     if plan.secure:
         from agentbus.demos._temporary_realm import secured  # Needs the extra.
         from agentbus.security.realm._permissions import Layout

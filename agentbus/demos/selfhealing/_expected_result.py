@@ -1,8 +1,8 @@
-"""The known answer: records dealt to the shards in batches, and the plain loop over the same.
+"""Compute the correct scores in a plain loop, and compare the agents' results with them. No I/O.
 
-Batch k holds the next records of the stream and belongs to shard k mod `shards`; at the end of the records the stream
-begins again with the first. The plain loop is the same scoring with nothing between: what comes out of it is what has
-to come out of twelve agents of which some die, stop and lie, bit for bit.
+Batch k holds the next records of the stream, and belongs to shard k mod `shards`. After the last record, the stream
+starts again with the first. The plain loop runs the same scoring code without agents or a network. The agents must
+produce the same scores bit for bit, even though some of them die, freeze and lie.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from ._timeline import RunEventKind
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InputBatch:
-    """A piece of the stream.
+    """A batch of consecutive records.
 
     Attributes:
-        shard: whose it is.
+        shard: the shard that the batch belongs to.
         index: how many batches of that shard came before.
-        first: number of its first record in the stream, from 0.
-        records: how many it holds.
-        body: as the shard's input.
+        first: the position of its first record in the stream, from 0.
+        records: the number of records.
+        body: the encoded input for the shard.
     """
 
     shard: int
@@ -38,18 +38,18 @@ class InputBatch:
 
 
 class PlainLoop:
-    """Deals the batches, and scores each as it deals it.
+    """Splits the records into batches, and computes the correct result of each batch.
 
     Args:
-        records: one row a record.
-        scoring: the work.
-        shards: how many.
-        batch: records in a batch; the last one of a pass may be smaller.
+        records: one row for each record.
+        scoring: the scoring code that the agents also run.
+        shards: the number of shards.
+        batch: the number of records in a batch. The last batch of a pass may be smaller.
 
     Attributes:
-        dealt: records so far.
-        batches: for each shard, those so far.
-        results: for each shard, what is right for each of its batches.
+        dealt: the number of records so far.
+        batches: the batches so far, for each shard.
+        results: the correct result of each batch, for each shard.
         digests: for each shard, the digest of the state after each of its batches.
     """
 
@@ -68,11 +68,11 @@ class PlainLoop:
 
     @property
     def passes(self) -> int:
-        """How often the whole stream has been dealt."""
+        """How many complete passes over the records have been made."""
         return self.dealt // len(self._records)
 
     def deal(self) -> InputBatch:
-        """The next batch."""
+        """Create and score the next batch."""
         shard = self._next % self._shards
         rows = self._records[self._row : self._row + self._batch]
         batch = InputBatch(
@@ -94,13 +94,13 @@ class PlainLoop:
 
 @dataclass(frozen=True, slots=True)
 class ScoreComparison:
-    """What the agents answered, held against the plain loop.
+    """The agents' scores compared with those of the plain loop.
 
     Attributes:
-        records: of the stream.
+        records: the number of records in the stream.
         equal: records whose score is the same, bit for bit, and that were counted once.
         lost: records without a result.
-        twice: results beyond one a record.
+        twice: surplus results for records that already have one.
         differing: records with another score.
     """
 
@@ -112,7 +112,7 @@ class ScoreComparison:
 
     @property
     def ok(self) -> bool:
-        """Whether the answer is the plain loop's."""
+        """Whether every record has exactly one score, and that score is correct."""
         return self.equal == self.records and not (self.lost or self.twice or self.differing)
 
 
@@ -125,11 +125,11 @@ class _Tally:
 
 
 def compare(plain: PlainLoop, answered: Sequence[Sequence[tuple[int, bytes]]]) -> ScoreComparison:
-    """Record for record.
+    """Compare the agents' results with the plain loop, record by record.
 
     Args:
-        plain: the loop.
-        answered: for each shard, index of a batch and its result, in whatever order and number they were counted.
+        plain: the correct results.
+        answered: the pairs of batch index and result for each shard, in any order and possibly with duplicates.
     """
     tally = _Tally()
     for shard, results in enumerate(answered):
@@ -147,7 +147,7 @@ def compare(plain: PlainLoop, answered: Sequence[Sequence[tuple[int, bytes]]]) -
 def _count(tally: _Tally, plain: PlainLoop, shard: int, index: int, result: bytes) -> None:
     batches = plain.batches[shard]
     if not 0 <= index < len(batches):
-        tally.twice += 1  # of a batch that nobody has dealt
+        tally.twice += 1  # a result for a batch that does not exist
         return
     batch, right = batches[index], scores_of(plain.results[shard][index])
     scores = scores_of(result)
@@ -164,16 +164,16 @@ def _count(tally: _Tally, plain: PlainLoop, shard: int, index: int, result: byte
 
 
 Tell = Callable[..., None]
-"""Called with what has happened and the facts, as `Recorder.add`."""
+"""Receives the kind of an event and its fields, like `RunRecorder.add`."""
 
 
 class CommitTracker:
-    """Reads all shards' logs.
+    """Follows the result logs of all shards by the same rules as the agents, and checks each commit.
 
     Args:
-        plain: what is right.
-        shards: how many.
-        tell: told of claims and commits.
+        plain: the correct results.
+        shards: the number of shards.
+        tell: receives an event for each claim and each commit.
     """
 
     def __init__(self, plain: PlainLoop, shards: int, tell: Tell) -> None:
@@ -184,11 +184,11 @@ class CommitTracker:
 
     @property
     def committed(self) -> int:
-        """Inputs that count, in all shards."""
+        """The number of committed inputs in all shards."""
         return sum(log.committed for log in self._logs)
 
     def read(self, shard: int, sequence: int, entry: Entry | None) -> None:
-        """One more message of a log, or an attestation."""
+        """Process the next entry of a shard's log, or an attestation."""
         log = self._logs[shard]
         before = log.committed
         counts = log.apply(sequence, entry)
@@ -212,11 +212,11 @@ class CommitTracker:
                 pass
 
     def verified(self, liars: int) -> int:
-        """Inputs in segments that f + 1 others have found right."""
+        """Return the number of inputs in segments that f + 1 other agents have confirmed."""
         return sum(link.inputs for log in self._logs for link in log.links[: log.verified(liars)])
 
     def answer(self) -> list[list[tuple[int, bytes]]]:
-        """For each shard, the index of each batch that counts and its result."""
+        """Return the index and the result of each committed batch, for each shard."""
         found: list[list[tuple[int, bytes]]] = []
         for log, segments in zip(self._logs, self._segments, strict=True):
             results = [result for link in log.links for result in segments[link.sequence].results]
@@ -224,7 +224,7 @@ class CommitTracker:
         return found
 
     def inputs(self, shard: int) -> list[int]:
-        """The stream numbers of the inputs that count."""
+        """Return the stream sequence numbers of a shard's committed inputs."""
         segments = self._segments[shard]
         return [number for link in self._logs[shard].links for number in segments[link.sequence].inputs]
 

@@ -1,4 +1,4 @@
-"""The faults, done for real: signals to processes, words to a liar, a dead broker, a relay that falls silent."""
+"""Inject real faults: signal processes, make an agent misbehave, kill a broker, and partition the network."""
 
 from __future__ import annotations
 
@@ -22,14 +22,19 @@ from ._timeline import Injection, RunEventKind, RunTimeline, State
 
 HOST = "127.0.0.1"
 CHUNK = 1 << 16
-"""Bytes that are read at once. What waits in a cut connection is bounded by this and by what the kernels hold."""
+"""The bytes that are read at once. This and the kernel's buffers bound the data that waits in a cut connection."""
 
 
 class Relay:
-    """One loopback port for each of the ports behind it. An async context manager.
+    """A TCP relay that can be cut, so that the demo can partition a network without root privileges.
+
+    The relay is an async context manager, and listens on one loopback port for each target port. While it is cut, no
+    data passes in either direction and neither side is notified. Connections stay open, new connections are accepted
+    but get no answer, and a close is not forwarded. After `heal`, the waiting data is delivered, as after a TCP
+    retransmission.
 
     Args:
-        ports: the loopback ports that it leads to.
+        ports: the target ports on the loopback interface.
     """
 
     def __init__(self, ports: Sequence[int]) -> None:
@@ -42,24 +47,24 @@ class Relay:
 
     @property
     def ports(self) -> tuple[int, ...]:
-        """Where it listens, in the order of what lies behind."""
+        """The ports on which the relay listens, in the order of the target ports."""
         return tuple(server.sockets[0].getsockname()[1] for server in self._servers)
 
     @property
     def is_cut(self) -> bool:
-        """Whether nothing passes."""
+        """Whether the relay is blocking all traffic."""
         return not self._open.is_set()
 
     def cut(self) -> None:
-        """From now on nothing passes."""
+        """Block all traffic."""
         self._open.clear()
 
     def heal(self) -> None:
-        """Everything passes again."""
+        """Forward traffic again."""
         self._open.set()
 
     def lead(self, url: str) -> str:
-        """A URL of servers behind it (joined by commas), as it is to be used by those who come through the relay."""
+        """Rewrite a comma-separated list of server URLs so that it leads through the relay."""
         through = dict(zip(self._behind, self.ports, strict=True))
         return ",".join(_with_port(one, through) for one in url.split(","))
 
@@ -96,13 +101,13 @@ class Relay:
                 both.create_task(self._pump(reader, back))
                 both.create_task(self._pump(there, writer))
         except* OSError:
-            pass  # one side is gone: so is the other
+            pass  # One side has closed, so the other is closed too.
         finally:
             for one in writers:
                 one.transport.abort()
 
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Until one side ends, which ends both."""
+        """Copy data until one side closes, which closes both sides."""
         while True:
             await self._open.wait()
             data = await reader.read(CHUNK)
@@ -124,16 +129,16 @@ def _with_port(url: str, through: dict[int, int]) -> str:
 
 
 CALM_S = 60.0
-"""Seconds within which everybody should be at work again before the next fault."""
+"""The longest wait, in seconds, for all agents to work again before the next fault."""
 
 
 class FaultInjector:
-    """Injects faults, one after the other, each when the one before was healed.
+    """Injects the faults in order, each after the previous fault was healed.
 
     Args:
-        plan: which, and how long.
-        recorder: where it is noted.
-        crew, cluster, relay: what they are done to.
+        plan: the kinds of fault and their durations.
+        recorder: records the faults.
+        crew, cluster, relay: the targets of the faults.
         stream: the name of the stream whose leader is killed.
     """
 
@@ -157,7 +162,7 @@ class FaultInjector:
         self._spared: list[str] = []
 
     async def run(self) -> None:
-        """All of the plan's faults."""
+        """Inject all faults of the plan."""
         ways = {
             "kill": self._kill,
             "stop": self._stop,
@@ -227,7 +232,7 @@ class FaultInjector:
         return fault
 
     def _victims(self, number: int) -> tuple[str, ...]:
-        """Agents that are well and at work; those that had a fault last come last."""
+        """Choose healthy agents that hold shards, and prefer those that have not had a recent fault."""
         working = sorted(set(self._recorder.holders.values()))
         well = [name for name in working if self._recorder.states[name] is State.WELL] or working
         self._rng.shuffle(well)
@@ -240,8 +245,10 @@ class FaultInjector:
         return outcome(self._recorder.timeline, fault).healed
 
     async def _calm(self, at_work: Sequence[str]) -> None:
-        """Until every agent is up, and every shard has been in the hands of one that is for a while; one of `at_work`,
-        if there are any, has some."""
+        """Wait until all agents are up and no shard has moved for a while.
+
+        If `at_work` is not empty, one of those agents must also hold a shard.
+        """
         await self._recorder.until(partial(self._is_calm, frozenset(at_work)), CALM_S)
 
     def _is_calm(self, at_work: Set[str]) -> bool:

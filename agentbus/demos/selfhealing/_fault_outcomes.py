@@ -1,4 +1,4 @@
-"""What became of each fault: found when, taken over when, back when, and who was blamed for nothing. Pure."""
+"""Measure each fault from the timeline: the times to detection and recovery, and the false alarms. No I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from math import inf
 from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline
 
 UNDER_WAY_S = 0.25
-"""Seconds after a broker's death within which a commit that is seen may have been stored before it."""
+"""A commit that is seen within this many seconds of a broker's death may have been stored before that death."""
 VERDICTS = {
     "kill": frozenset({RunEventKind.FAILED}),
     "stop": frozenset({RunEventKind.FAILED}),
@@ -18,34 +18,35 @@ VERDICTS = {
     "slow": frozenset({RunEventKind.CONVICTED, RunEventKind.FAILED}),
     "broker": frozenset({RunEventKind.LINK_LOST}),
 }
-"""What tells that a fault was found. A broker is missed by whoever was connected to it."""
+"""The events that show that each kind of fault was detected. A dead broker is noticed by its clients."""
 ANEW = frozenset({"lie", "slow"})
-"""Faults that only a new life of the victim ends."""
+"""The faults that end only when the victim restarts."""
 FRAMED = frozenset({"lying", "false-accuser"})
-"""Verdicts that no lack of processor time excuses: they are about what somebody has written, not about when."""
+"""Verdicts that a lack of CPU time cannot explain, because they concern an agent's results and not its timing."""
 BELIEFS = frozenset({RunEventKind.FAILED, RunEventKind.LEFT, RunEventKind.JOINED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultOutcome:
-    """What became of a fault. Times are seconds since it took effect; None: that has not happened.
+    """The measurements of one fault. Times are seconds since the fault took effect, or None if the step is missing.
 
     Attributes:
         fault: the fault.
-        from_s: when it took effect, in the run's time: a liar's with the first wrong score that was committed.
-        detect_s: until all victims had been found by somebody.
-        agree_s: until all others knew of all victims.
-        recover_s: until each of the shards had a result of a successor.
-        return_s: until the victims were back at work, and known to the others.
-        replayed: records that had been committed and were done again.
-        false_alarms: nodes that were blamed though nothing had been done to them.
-        framed: those of them that were convicted of lying, or of accusing falsely.
-        fenced: victims that found out that a shard is another's.
-        blamed: what was said of those first.
-        leases_lost: shards that others, who were alive and well, would have kept.
-        wrong: victims that have published something wrong, and liars of before that had had no occasion to.
-        each_s: for each of them, seconds from its own first wrong score (a liar's; else from the fault) until it was
-            found; without those that were not.
+        from_s: when the fault took effect, in seconds since the start of the run. A lie takes effect with the first
+            wrong score that is committed.
+        detect_s: the time until each victim was detected by at least one node.
+        agree_s: the time until all other nodes knew of all victims.
+        recover_s: the time until each affected shard had a result from a successor.
+        return_s: the time until the victims worked again, and the other nodes knew it.
+        replayed: how many committed records were computed again.
+        false_alarms: how many healthy nodes were blamed.
+        framed: how many of those were convicted of lying or of false accusations.
+        fenced: how many victims noticed that another agent owns their shard.
+        blamed: the first accusation against each healthy node.
+        leases_lost: how many shards healthy agents have lost.
+        wrong: how many faulty agents published a wrong result, including earlier liars that had had no chance to.
+        each_s: the time to detection for each detected victim. For a liar, it counts from that liar's first wrong
+            score.
     """
 
     fault: Injection
@@ -65,23 +66,26 @@ class FaultOutcome:
 
     @property
     def healed(self) -> bool:
-        """Whether every step was taken, and nobody honest convicted. Who was stopped must have found itself fenced."""
+        """Whether all steps have happened and no honest agent was convicted.
+
+        A frozen agent must also have been fenced.
+        """
         steps = (self.detect_s, self.recover_s, self.return_s)
         return None not in steps and not self.framed and (self.fault.kind != "stop" or self.fenced > 0)
 
 
 def outcomes(timeline: RunTimeline) -> list[FaultOutcome]:
-    """What became of each fault of a run."""
+    """Measure every fault of a run."""
     return [outcome(timeline, fault) for fault in timeline.faults]
 
 
 def outcome(timeline: RunTimeline, fault: Injection) -> FaultOutcome:
-    """What became of one fault, so far."""
+    """Measure one fault from the events so far."""
     return _FaultAnalysis(timeline.nodes, fault, timeline.window(fault), _still_at_it(timeline, fault)).outcome()
 
 
 def _still_at_it(timeline: RunTimeline, fault: Injection) -> frozenset[str]:
-    """Who was made a liar before and had nothing to lie about, or was made slow, and has begun no new life since."""
+    """Return the agents that an earlier fault has made lie or slow down, and that have not restarted since."""
     guilty: set[str] = set()
     for event in timeline.events:
         if event.at_s >= fault.at_s:
@@ -94,7 +98,7 @@ def _still_at_it(timeline: RunTimeline, fault: Injection) -> frozenset[str]:
 
 
 class _FaultAnalysis:
-    """One fault, and the events from it to the next."""
+    """Analyses the events between one fault and the next."""
 
     def __init__(
         self, nodes: Sequence[str], fault: Injection, events: Sequence[RunEvent], still_at_it: Set[str]
@@ -169,7 +173,7 @@ class _FaultAnalysis:
         return _last(found.get((who, about)) for who in self.others for about in self.victims)
 
     def _found(self) -> Mapping[tuple[str, str], float]:
-        """When each of the others came to know of each victim."""
+        """Return when each other node learned of each victim."""
         found: dict[tuple[str, str], float] = {}
         for event in self._of(*VERDICTS[self.fault.kind]):
             if event.who in self.others and (event.about in self.guilty or event.what is RunEventKind.LINK_LOST):
@@ -180,7 +184,7 @@ class _FaultAnalysis:
         return _last(self._succeeded_s(shard) for shard in self.fault.shards)
 
     def _succeeded_s(self, shard: int) -> float | None:
-        """The first right commit of a shard by another, or by a victim in a new life or after the fault was lifted."""
+        """Return when a shard first had a correct commit by another agent, or by a restarted or released victim."""
         assert self.from_s is not None
         earliest_s = self.from_s + (UNDER_WAY_S if self.fault.kind == "broker" else 0.0)
         anew: set[str] = set()
@@ -208,7 +212,7 @@ class _FaultAnalysis:
         return _last(self._back_s(victim) for victim in self.victims)
 
     def _back_s(self, victim: str) -> float | None:
-        """When a victim was at work again, and the last of the others that had given it up knew."""
+        """Return when a victim worked again, and every node that had given it up knew that."""
         own = [event for event in self._until_healed(RunEventKind.ENDED, RunEventKind.UP) if event.who == victim]
         beliefs = {
             event.who: event
@@ -216,7 +220,7 @@ class _FaultAnalysis:
             if event.about == victim and event.who in self.others
         }
         if self.fault.kind in ANEW and not own:
-            return None  # it is still what it was made
+            return None  # The victim has not restarted, so it is still faulty.
         if (own and own[-1].what is RunEventKind.ENDED) or any(
             last.what is not RunEventKind.JOINED for last in beliefs.values()
         ):
@@ -234,7 +238,7 @@ class _FaultAnalysis:
         return (event for event in self.events if event.what in kinds)
 
     def _until_healed(self, *kinds: RunEventKind) -> Iterable[RunEvent]:
-        """On a busy machine a node may seem to be gone once more before the next fault: it was healed all the same."""
+        """Return the events until the fault was healed. On a busy machine, a node may be suspected again afterwards."""
         healed_s = inf if self.fault.healed_s is None else self.fault.healed_s
         return (event for event in self._of(*kinds) if event.at_s <= healed_s)
 
@@ -246,7 +250,7 @@ class _FaultAnalysis:
 
 
 def _last(times: Iterable[float | None]) -> float | None:
-    """The latest; None if one of them has not happened, or there are none."""
+    """Return the latest time, or None if a time is missing or there are no times."""
     found = list(times)
     known = [at_s for at_s in found if at_s is not None]
     return max(known, default=None) if len(known) == len(found) else None

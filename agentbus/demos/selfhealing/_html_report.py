@@ -1,4 +1,4 @@
-"""The report of a run: one HTML file with the picture, the table and the events, and nothing that it loads. Pure."""
+"""The HTML report of the self-healing demo: a plot of the timeline, the table of faults, and the list of events."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ BAND, DETECTED, RECOVERED = "#fde2e2", "#b91c1c", "#15803d"
 
 
 class TimelinePlot:
-    """One picture.
+    """Plots a run, with a lane for each agent, a band for each fault, and the total throughput.
 
     Args:
-        timeline: what happened.
+        timeline: the events of the run.
         brokers: the servers' names.
         end_s: where the picture ends, in seconds since the run began.
     """
@@ -110,7 +110,7 @@ class TimelinePlot:
         self._bars(node, y + LANE - 9, LANE - 11)
 
     def _bars(self, node: str, base: float, height: float) -> None:
-        """What a node committed, as bars: wrong scores in red."""
+        """Draw a node's commits as bars, with wrong scores in red."""
         counts = rates(self._timeline.events, node, BINS, self._end_s / BINS)
         most = max((every for one in self._timeline.nodes for every, _ in self._rates_of(one)), default=0)
         width = (WIDTH - LEFT - RIGHT) / BINS
@@ -166,7 +166,7 @@ class TimelinePlot:
 
 
 def _over_s(outcome: FaultOutcome) -> float | None:
-    """When a fault was over: recovered, and lifted where it can be."""
+    """Return when a fault was over: its shards had recovered, and the demo had ended it if it can be ended."""
     if outcome.from_s is None or outcome.recover_s is None:
         return None
     fault: Injection = outcome.fault
@@ -179,12 +179,12 @@ def _over_s(outcome: FaultOutcome) -> float | None:
 
 
 def _step(seconds: float) -> float:
-    """Seconds between two labels: about twelve of them."""
+    """Return the seconds between two axis labels, so that there are about twelve labels."""
     return next(step for step in (1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 3600) if seconds / step <= 14 or step == 3600)
 
 
 QUIET = frozenset({RunEventKind.COMMITTED, RunEventKind.SUSPECTED})
-"""Events that are in the picture, and too many for a list."""
+"""Events that appear in the plot, but are too frequent for the list."""
 STYLE = """
 table { border-collapse: collapse; }
 th, td { padding: 3px 12px 3px 0; text-align: left; border-bottom: 1px solid #e5e7eb; }
@@ -194,7 +194,7 @@ td.number { text-align: right; font-variant-numeric: tabular-nums; }
 
 
 def page(verdict: HealingResult, brokers: Sequence[str]) -> str:
-    """The whole file."""
+    """Return the report as a self-contained HTML page."""
     picture = TimelinePlot(verdict.timeline, brokers, verdict.elapsed_s).svg()
     word, kind = ("healed, and the answer is equal", "good") if verdict.ok else ("NOT healed", "bad")
     return html_page(

@@ -1,4 +1,4 @@
-"""The options of the demo."""
+"""The command-line options of the self-healing demo."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ MOST_AGENTS, FEWEST_AGENTS = 64, 4
 
 
 def add_options(parser: ArgumentParser) -> None:
-    """All but ``--json``, which every command has."""
+    """Add all options except ``--json``, which every command has."""
     parser.add_argument(
         "--fault",
         type=_faults,
         default=FAULTS,
         metavar="KIND,...",
-        help=f"the faults, one after the other: some of {','.join(FAULTS)} (default: all); none: no faults",
+        help=f"faults to cause, in order: any of {', '.join(FAULTS)}, or none (default: all)",
     )
-    parser.add_argument("--secure", action="store_true", help="with identities: TLS, permissions, signed frames")
-    parser.add_argument("--agents", type=int, default=12, metavar="N", help="how many share the work (default 12)")
-    parser.add_argument("--shards", type=int, default=16, metavar="N", help="what the work is cut into (default 16)")
-    parser.add_argument("--seed", type=int, default=1, help="chooses whom the faults are done to (default 1)")
-    parser.add_argument("--data", metavar="FILE", help="a CSV file of your own: a header row, then numbers")
+    parser.add_argument("--secure", action="store_true", help="use identities, TLS and signed messages")
+    parser.add_argument("--agents", type=int, default=12, metavar="N", help="number of agents (default 12)")
+    parser.add_argument("--shards", type=int, default=16, metavar="N", help="number of parts of the work (default 16)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed that chooses the faults' victims (default 1)")
+    parser.add_argument("--data", metavar="FILE", help="your own CSV file, with a header row and rows of numbers")
     parser.add_argument("--label", metavar="COLUMN", help="the column of FILE that holds labels, and is left out")
-    parser.add_argument("--limit", type=int, metavar="N", help="the first N records only; they come again as needed")
-    parser.add_argument("--pace", type=float, default=300.0, metavar="R", help="records a second (default 300)")
-    parser.add_argument("--report", type=Path, metavar="FILE", help="write the timeline as a picture, in HTML")
-    parser.add_argument("--picture", type=Path, metavar="FILE", help="write the picture alone, as SVG")
+    parser.add_argument("--limit", type=int, metavar="N", help="use only the first N records, repeated as needed")
+    parser.add_argument("--pace", type=float, default=300.0, metavar="R", help="records per second (default 300)")
+    parser.add_argument("--report", type=Path, metavar="FILE", help="write an HTML report with a plot of the run")
+    parser.add_argument("--picture", type=Path, metavar="FILE", help="write only the plot, as SVG")
 
 
 def check(options: Namespace) -> None:
-    """Raises `ValueError` when they make no sense."""
+    """Raise `ValueError` if the options are invalid."""
     if not FEWEST_AGENTS <= options.agents <= MOST_AGENTS:
         raise ValueError(f"--agents {options.agents}: use {FEWEST_AGENTS} to {MOST_AGENTS}")
     if not 1 <= options.shards <= 1024:
@@ -51,7 +51,7 @@ def check(options: Namespace) -> None:
 
 
 def parse(words: Sequence[str] | None = None) -> Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     about = "Agents score a Space Shuttle's telemetry while they are killed, stopped, lied to and cut off."
     return parsed("agentbus.demos.selfhealing", about, add_options, check, words)
 

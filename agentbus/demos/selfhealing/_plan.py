@@ -1,4 +1,4 @@
-"""What is to be run: how many agents, what work, which faults."""
+"""The settings of one run of the self-healing demo: its agents, its work and its faults."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ SERVERS = 3
 JOB = "telemetry"
 REALM = "selfhealing"
 RUSH = 3000.0
-"""Records a second once all faults were healed, at least."""
+"""The minimum rate, in records per second, after all faults were healed."""
 AGENTS = ("membership", "detection", "healer")
-"""What each agent's node hosts beside it."""
+"""The agents that each node hosts in addition to its scorer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lie:
-    """How a liar lies.
+    """The settings of the ``lie`` fault.
 
     Attributes:
-        liars: how many at once.
-        share: of the records of its shards, 0 to 1.
-        poison: its scores are right, and its checkpoints are not.
-        accuse: it finds everybody else's work wrong, too.
+        liars: how many agents lie at once.
+        share: the fraction of its shards' records that a liar falsifies, from 0 to 1.
+        poison: whether a liar publishes correct scores but wrong checkpoints.
+        accuse: whether a liar also reports all other agents' work as wrong.
     """
 
     liars: int = 1
@@ -38,28 +38,28 @@ class Lie:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealingPlan:
-    """One run.
+    """The settings of one run.
 
     Attributes:
-        records: one row a record.
-        source: where they are from, for people.
-        faults: the kinds, in order.
-        agents: how many; the last third of them is behind the relay.
-        shards: how many.
+        records: one row for each record.
+        source: a readable name for the origin of the records.
+        faults: the kinds of fault, in order.
+        agents: the number of agents. The last third of them connect through the relay.
+        shards: the number of shards.
         batch: records in a batch.
-        pace: records a second that are dealt while there are faults to come.
-        rush: records a second that are dealt after the last fault, until all records were dealt once.
-        seed: of all choices of the demo: whom faults are done to.
-        lie: how liars lie.
-        secure: in a realm of identities.
-        liars: how many liars the agents are to withstand (f): a quorum is f + 1.
-        stop_s: seconds of a SIGSTOP.
-        cut_s: seconds of a partition.
+        pace: the records per second while faults remain.
+        rush: the records per second after the last fault, until all records have been sent once.
+        seed: the seed for choosing the victims.
+        lie: the settings of the ``lie`` fault.
+        secure: whether to use a realm with identities.
+        liars: how many liars the agents must tolerate (f). A quorum is f + 1.
+        stop_s: how long an agent stays frozen, in seconds.
+        cut_s: how long a partition lasts, in seconds.
         down_s: seconds until a dead broker is started again.
         patience_s: seconds that a fault may take to be healed.
-        settle_s: seconds that everybody must have been there before the next fault: then shards have gone back to those
-            who are the first for them.
-        rest_s: seconds without a shard that changes hands before the next fault.
+        settle_s: how long all agents must be up before the next fault, in seconds, so that shards return to their
+            preferred owners.
+        rest_s: how long no shard may have moved before the next fault, in seconds.
     """
 
     records: Floats
@@ -83,27 +83,27 @@ class HealingPlan:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The agents' nodes."""
+        """The names of the agents' nodes."""
         return tuple(f"agent-{number}" for number in range(1, self.agents + 1))
 
     @property
     def behind(self) -> tuple[str, ...]:
-        """Those behind the relay: a third, and never the greater part."""
+        """The nodes that connect through the relay: a third of all nodes, and never a majority."""
         return self.names[self.agents - self.agents // 3 :]
 
     @property
     def brokers(self) -> tuple[str, ...]:
-        """The nats-servers."""
+        """The names of the nats-servers."""
         return tuple(f"server-{index}" for index in range(SERVERS))
 
     @property
     def job(self) -> ShardJob:
-        """The work."""
+        """The sharded job that the agents work on."""
         return ShardJob(name=JOB, shards=self.shards, replicas=SERVERS)
 
     @property
     def about(self) -> str:
-        """In one line."""
+        """A one-line description of the run."""
         return (
             f"{self.agents} agents, {SERVERS} brokers, {len(self.records):,} records of {self.source} in "
             f"{self.shards} shards; seed {self.seed}{'; with identities' if self.secure else ''}"

@@ -1,4 +1,4 @@
-"""Where all that is seen comes together: the timeline, with a clock, for those who wait for something to happen."""
+"""Record the events of a run on its timeline, from the child processes and from the events that the nodes publish."""
 
 from __future__ import annotations
 
@@ -22,31 +22,31 @@ from agentbus.healing._codec import HealingAction
 from ._timeline import Injection, RunEvent, RunEventKind, RunTimeline, State, turn
 
 LOOK_S = 0.1
-"""Seconds between two looks of who waits for something that no event tells."""
+"""The polling interval of `RunRecorder.until`, in seconds."""
 
 FENCED = ("has it", "it is gone", "ended")
-"""How a worker's reasons end for putting down a shard that it would have kept."""
+"""The endings of the logged reasons for which a worker releases a shard involuntarily."""
 
 
 class HealingScreen(Protocol):
-    """Where events are shown."""
+    """Displays the events of a run."""
 
     def show(self, recorder: RunRecorder, event: RunEvent) -> None:
-        """One more has happened."""
+        """Display a new event."""
         ...
 
 
 class RunRecorder:
-    """The record of a run.
+    """Timestamps the events of a run, and tracks the state of each agent and the owner of each shard.
 
     Args:
-        nodes: the agents' nodes.
-        screen: told of each event.
+        nodes: the names of the agents' nodes.
+        screen: displays each event.
 
     Attributes:
-        timeline: what happened.
-        states: what each agent is in now.
-        closed: the run is over: what its end looks like is not noted.
+        timeline: the events so far.
+        states: the current state of each agent.
+        closed: whether the run is over, so that the events of the shutdown are ignored.
     """
 
     def __init__(self, nodes: tuple[str, ...], screen: HealingScreen) -> None:
@@ -64,11 +64,11 @@ class RunRecorder:
 
     @property
     def holders(self) -> Mapping[int, str]:
-        """Who claimed each shard last."""
+        """The agent that last claimed each shard."""
         return self._holders
 
     def add(self, what: RunEventKind, **facts: Any) -> None:
-        """Notes that something has happened now."""
+        """Record an event that happens now."""
         if self.closed:
             return
         event = RunEvent(at_s=self.now(), what=what, **facts)
@@ -80,13 +80,13 @@ class RunRecorder:
         self._screen.show(self, event)
 
     def inject(self, fault: Injection) -> None:
-        """Notes a fault that begins now."""
+        """Record the start of a fault."""
         self.timeline.faults.append(fault)
         for victim in fault.victims:
             self.add(RunEventKind.INJECTED, about=victim, text=fault.kind)
 
     def lift(self, fault: Injection) -> Injection:
-        """Notes that the demo has ended a fault; returns it as it is now."""
+        """Record that the demo has ended a fault, and return the updated fault."""
         place = self.timeline.faults.index(fault)
         lifted = self.timeline.faults[place] = replace(fault, lifted_s=self.now())
         for victim in fault.victims:
@@ -94,11 +94,11 @@ class RunRecorder:
         return lifted
 
     def heal(self, fault: Injection) -> None:
-        """Notes that a fault is healed."""
+        """Record that a fault is healed."""
         self.timeline.faults[self.timeline.faults.index(fault)] = replace(fault, healed_s=self.now())
 
     def hear(self, name: str, facts: Mapping[str, Any]) -> None:
-        """A process has told something, or of a process."""
+        """Record a message from a child process, or its start or exit."""
         match facts["word"]:
             case "started":
                 self.add(RunEventKind.STARTED, who=name)
@@ -116,7 +116,7 @@ class RunRecorder:
                 pass
 
     async def until(self, condition: Callable[[], object], timeout_s: float) -> bool:
-        """Whether something becomes so within so many seconds."""
+        """Wait up to `timeout_s` seconds for a condition, and return whether it holds."""
         until_s = self._loop.time() + timeout_s
         while not condition():
             if self._loop.time() >= until_s:
@@ -139,19 +139,15 @@ BELIEFS = {
 
 
 class HealingObserver(Agent):
-    """Notes what each node comes to believe. Each tells it to the topic of its own name; here they are all heard.
-
-    Args:
-        recorder: where it is noted.
-    """
+    """Records the membership events, verdicts and healing actions of all nodes, without taking part."""
 
     def __init__(self, recorder: RunRecorder) -> None:
         self.recorder = recorder
-        self.epochs: dict[str, int] = {}  # the newest life of each node
+        self.epochs: dict[str, int] = {}  # the newest epoch of each node
 
     @on(PeerEvent)
     async def belief(self, event: PeerEvent, ctx: Context) -> None:
-        """A node believes something of another."""
+        """Record a change in one node's view of another node."""
         self.epochs[event.node] = max(event.epoch, self.epochs.get(event.node, 0))
         what = BELIEFS.get(event.kind)
         if what is not None and event.node != ctx.topic:
@@ -159,15 +155,14 @@ class HealingObserver(Agent):
 
     @on(Fault)
     async def verdict(self, fault: Fault, ctx: Context) -> None:
-        """A node knows of a verdict. That a node has failed is a belief, and heard as such."""
+        """Record a verdict. Failed nodes are skipped here, because `belief` records them."""
         if fault.kind != "failed":
             what = RunEventKind.CLEARED if fault.recovered else RunEventKind.CONVICTED
             self.recorder.add(what, who=ctx.topic, about=fault.node, text=fault.kind)
 
     @on(HealingAction)
     async def healing(self, action: HealingAction, ctx: Context) -> None:
-        """A node has done something about a fault, or seen that it need not. That it refuses what a life had done that
-        is over, a newcomer say, is no news."""
+        """Record a healing action, unless it does nothing or concerns an earlier epoch of the node."""
         if action.action != "none" and action.epoch >= self.epochs.get(action.node, 0):
             text = f"{action.action} ({action.outcome})" if action.outcome else action.action
             self.recorder.add(RunEventKind.ACTED, who=action.by, about=action.node, text=text)

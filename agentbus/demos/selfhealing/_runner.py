@@ -1,4 +1,4 @@
-"""A run from beginning to end: brokers, relay, processes, work, faults, and what came of it."""
+"""Run the self-healing demo: start the brokers and the agents, feed the work, inject faults, and check the result."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ from ._summary import HealingResult
 from ._timeline import RunEventKind, State
 
 AGAIN_S = 0.2
-"""Seconds until a batch that was not stored is stored again, under the same id: it is never stored twice."""
+"""Seconds before a failed store is retried. The retry has the same id, so no batch is stored twice."""
 
 
 class BatchFeeder:
-    """Deals batches until it is told that there are no more faults, and all records have been dealt once.
+    """Stores batches in the job's input stream, until the last fault is over and all records were sent once.
 
     Args:
-        plan: the pace.
-        plain: deals.
+        plan: sets the pace.
+        plain: creates the batches.
         journal: the job's streams.
 
     Attributes:
-        inputs: for each shard, the stream number of each batch.
-        last: set when no more faults are to come.
+        inputs: the stream sequence number of each batch, for each shard.
+        last: is set after the last fault.
     """
 
     def __init__(self, plan: HealingPlan, plain: PlainLoop, journal: Journal) -> None:
@@ -51,18 +51,18 @@ class BatchFeeder:
 
     @property
     def stored(self) -> int:
-        """Batches that are in the stream."""
+        """The number of batches in the stream."""
         return sum(len(shard) for shard in self.inputs)
 
     async def run(self) -> None:
-        """Until all is dealt."""
+        """Store batches at the planned pace until the run is complete."""
         loop = asyncio.get_running_loop()
         due_s = loop.time()
         while not (self.last.is_set() and self._plain.passes):
             batch = self._plain.deal()
             await self._store(batch)
             due_s += batch.records / (self._plan.rush if self.last.is_set() else self._plan.pace)
-            due_s = max(due_s, loop.time() - 1.0)  # what a dead broker has held up is not all made up for at once
+            due_s = max(due_s, loop.time() - 1.0)  # After a broker outage, catch up on at most one second.
             await asyncio.sleep(due_s - loop.time())
 
     async def _store(self, batch: InputBatch) -> None:
@@ -78,25 +78,25 @@ class BatchFeeder:
 
 UP = (State.WELL, State.PROBATION)
 AT_ONCE = 4
-"""Agents that are started at once: those that are up already should not starve."""
+"""How many agents start at once, so that running agents still get CPU time."""
 UP_S = 90.0
-"""Seconds within which they should be at work."""
+"""Seconds within which an agent must be ready."""
 FINISH_S = 60.0
-"""Seconds within which all that was dealt should be committed and verified."""
+"""Seconds within which all batches should be committed and verified."""
 
 
 async def perform(plan: HealingPlan, folder: Path, screen: HealingScreen) -> HealingResult:
-    """Runs a plan.
+    """Run the demo, and return its result.
 
     Args:
-        plan: the plan.
-        folder: an empty one, for logs and stores.
-        screen: told of each event.
+        plan: the settings of the run.
+        folder: an empty folder for logs and stores.
+        screen: displays each event.
 
     Raises:
-        ServerFailed: the brokers are not up.
+        ServerFailed: the brokers do not start.
         MemberFailed: an agent's process does not stay up.
-        Stalled: the agents do not get to work.
+        Stalled: the agents do not become ready.
     """
     async with AsyncExitStack() as stack:
         place = await stack.enter_async_context(start_brokers(plan, folder))
@@ -143,7 +143,7 @@ async def _work(
             crew.start(name)
         if not await recorder.until(partial(_are_up, recorder, names), UP_S):
             missing = [name for name in names if recorder.states[name] not in UP]
-            raise Stalled(f"not at work within {UP_S:g} s: {', '.join(missing)}")
+            raise Stalled(f"these agents were not ready within {UP_S:g} s: {', '.join(missing)}")
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(feeder.run(), name="feed")
         await faults.run()
@@ -166,7 +166,7 @@ def _verdict(
         if event.what in (RunEventKind.FAILED, RunEventKind.CONVICTED) and event.at_s < first_s
     }
     problems = [
-        f"shard {shard}: the inputs that count are not those that were stored"
+        f"shard {shard}: the committed inputs differ from the stored inputs"
         for shard in range(plan.shards)
         if ledger.inputs(shard) != feeder.inputs[shard]
     ]

@@ -1,8 +1,8 @@
-"""The work: how abnormal is a record, given what the last window of the same shard looked like?
+"""The work of the self-healing demo: score each record against the previous window of its shard.
 
-Half-space trees, those of `agentbus.demos.shuttle._half_space_trees`: each record is scored against the masses
-of its shard's last complete window, and counted for the next. The state is a function of the shard's records and of
-nothing else, and so are the scores: no clock, no chance, nothing that other shards have learned.
+The scores come from the half-space trees of `agentbus.demos.shuttle._half_space_trees`. Each record is scored against
+the masses of its shard's last complete window, and is counted for the next window. The state and the scores depend only
+on the shard's records, and not on time, randomness or other shards.
 """
 
 from __future__ import annotations
@@ -25,26 +25,28 @@ from agentbus.demos.shuttle._half_space_trees import (
 )
 
 HEAD = struct.Struct("<QHHH")
-"""Before the records of a batch: number of the first in the stream, shard, how many there are, values of each."""
+"""The header of a batch: the position of its first record, its shard, and the numbers of records and channels."""
 SAVED = struct.Struct("<4sHHHB")
-"""Before a saved state: its mark, shard, records in the window, values of a record, whether a window was complete."""
+"""The header of a checkpoint: a marker, the shard, the records in the window, the channels, and whether a window is
+complete.
+"""
 MARK = b"HST1"
 FLOAT, COUNT = np.dtype("<f8"), np.dtype("<u2")
 SAVED_BYTES = 1 << 20
-"""More than any saved state has."""
+"""An upper bound for the size of a checkpoint."""
 
 
 @dataclass(slots=True)
 class ShardModel:
-    """What is known of one shard.
+    """The learned state of one shard.
 
     Attributes:
-        shard: its number.
-        counted: records in the window that is being counted.
+        shard: the shard's number.
+        counted: the number of records in the current window.
         leaves: how many of them ended in each leaf of each tree.
         last: the leaves of the last complete window; None before there is one.
-        masses: of all nodes, that window's.
-        ranges: of all records so far; None before the first.
+        masses: the mass of every node in the last complete window.
+        ranges: the ranges of all records so far; None before the first record.
     """
 
     shard: int
@@ -56,10 +58,10 @@ class ShardModel:
 
 
 class Scoring:
-    """Scores batches, shard by shard. It holds no state but the trees, which are the same for everybody.
+    """Scores batches for any shard. Its only state is the structure of the trees, which is the same everywhere.
 
     Args:
-        channels: values of a record.
+        channels: the number of values in a record.
     """
 
     def __init__(self, channels: int) -> None:
@@ -67,18 +69,18 @@ class Scoring:
         self._forest = HalfSpaceForest(channels)
 
     def begin(self, shard: int) -> ShardModel:
-        """The state before the first record."""
+        """Return the state before the first record."""
         return ShardModel(shard, 0, _no_counts(), None, None, None)
 
     def step(self, state: ShardModel, batch: bytes) -> bytes:
-        """Scores a batch, one number of eight bytes a record, and learns from it."""
+        """Score a batch, with eight bytes for each record, and update the state."""
         records = unpack(batch).records
         if records.shape[1] != self._channels:
             raise ValueError(f"no batch: {records.shape[1]} values a record, not {self._channels}")
         return b"".join(self._take(state, part) for part in _parts(records, WINDOW - state.counted))
 
     def snapshot(self, state: ShardModel) -> bytes:
-        """The state as bytes."""
+        """Encode the state as a checkpoint."""
         channels = 0 if state.ranges is None else len(state.ranges.low)
         body = [state.leaves.astype(COUNT).tobytes()]
         if state.last is not None:
@@ -89,7 +91,7 @@ class Scoring:
         return head + zlib.compress(b"".join(body), 1)
 
     def restore(self, data: bytes) -> ShardModel:
-        """The state that was saved. Raises `ValueError` for anything else."""
+        """Decode a checkpoint. Raises `ValueError` for any other data."""
         try:
             mark, shard, counted, channels, complete = SAVED.unpack_from(data)
             unpacker = zlib.decompressobj()
@@ -124,7 +126,7 @@ class Scoring:
 
 @dataclass(frozen=True, slots=True)
 class DecodedBatch:
-    """A batch: the number of its first record in the stream, its shard, and the records, one row each."""
+    """A batch with the position of its first record in the stream, its shard, and one row for each record."""
 
     first: int
     shard: int
@@ -132,12 +134,12 @@ class DecodedBatch:
 
 
 def pack(first: int, shard: int, records: Floats) -> bytes:
-    """A batch as a shard's input."""
+    """Encode a batch as the input of a shard."""
     return HEAD.pack(first, shard, *records.shape) + records.astype(FLOAT).tobytes()
 
 
 def unpack(batch: bytes) -> DecodedBatch:
-    """What was packed. Raises `ValueError` for anything else."""
+    """Decode the result of `pack`. Raises `ValueError` for any other data."""
     if len(batch) < HEAD.size or (len(batch) - HEAD.size) % FLOAT.itemsize:
         raise ValueError(f"no batch: {len(batch)} bytes")
     first, shard, count, channels = HEAD.unpack_from(batch)
@@ -148,12 +150,12 @@ def unpack(batch: bytes) -> DecodedBatch:
 
 
 def scores_of(result: bytes) -> Floats:
-    """The scores in a result. What is no whole number is left out."""
+    """Decode the scores in a result, and ignore trailing bytes."""
     return np.frombuffer(result[: len(result) // FLOAT.itemsize * FLOAT.itemsize], FLOAT)
 
 
 def _parts(records: Floats, first: int) -> list[Floats]:
-    """The records up to the end of the window, and the further windows."""
+    """Split the records at the boundaries of windows. The first boundary comes after `first` records."""
     ends = range(first, len(records), WINDOW)
     return [part for part in np.split(records, list(ends)) if len(part)]
 

@@ -1,4 +1,4 @@
-"""What people see while it runs: a live view on a terminal, plain lines elsewhere; and the table at the end."""
+"""The output of the self-healing demo: a live view on a terminal, plain lines elsewhere, and a table at the end."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ._summary import COLUMNS, HealingResult, cells
 from ._timeline import RunEvent, RunEventKind, State
 
 NEWS = 14
-"""Events on the screen."""
+"""How many events the live view shows."""
 QUIET = frozenset({RunEventKind.COMMITTED, RunEventKind.SUSPECTED})
 SHARED = frozenset(
     {
@@ -27,7 +27,7 @@ SHARED = frozenset(
         RunEventKind.ACTED,
     }
 )
-"""What each node finds out or does for itself."""
+"""Events that every node reports separately, and that are shown only once."""
 STYLES = {
     State.STARTING: "dim",
     State.WELL: "green",
@@ -68,21 +68,21 @@ def introduction(plan: HealingPlan) -> str:
 
 
 class HealingLog:
-    """A line an event, for logs and pipes; what twelve agents say of the same within a moment is one line."""
+    """Prints one line for each event, for logs and pipes. Equal reports from several agents share one line."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._said: deque[tuple[RunEventKind, str, str]] = deque(maxlen=64)
 
     def show(self, recorder: RunRecorder, event: RunEvent) -> None:
-        """Prints what is news."""
+        """Print the event, unless it is routine or a duplicate."""
         if event.what in QUIET or not news(event, self._said):
             return
         self._console.print(f"{event.at_s:7.2f} s  {event.sentence()}", style=LOUD.get(event.what), highlight=False)
 
 
 class HealingLiveView:
-    """A table of the agents and the last events, changed in place."""
+    """Shows a table of the agents and the latest events, which updates in place."""
 
     def __init__(self, live: Live, plan: HealingPlan) -> None:
         self._live = live
@@ -94,7 +94,7 @@ class HealingLiveView:
         self._news: deque[RunEvent] = deque(maxlen=NEWS)
 
     def show(self, recorder: RunRecorder, event: RunEvent) -> None:
-        """Takes it in, and draws ten times a second."""
+        """Record the event, and redraw at most ten times per second."""
         if event.what is RunEventKind.COMMITTED and event.who in self._records:
             self._records[event.who] += event.records
         elif event.what is RunEventKind.BROKER_DOWN:
@@ -134,7 +134,7 @@ class HealingLiveView:
 
 
 def news(event: RunEvent, said: deque[tuple[RunEventKind, str, str]]) -> bool:
-    """Whether it is the first of its kind lately; notes that it was said. Of what all nodes say, the first counts."""
+    """Return whether an event should be shown, and remember it in `said`. Of equal reports, only the first is shown."""
     if event.what in (RunEventKind.INJECTED, RunEventKind.LIFTED, RunEventKind.STARTED):
         said.clear()
     if event.what not in SHARED:
@@ -146,7 +146,7 @@ def news(event: RunEvent, said: deque[tuple[RunEventKind, str, str]]) -> bool:
 
 
 def show_verdict(console: Console, verdict: HealingResult) -> None:
-    """Prints the table and what it means."""
+    """Print the table of faults, its legend, and the result of the run."""
     table = Table(title=verdict.about, title_justify="left")
     for index, column in enumerate(COLUMNS):
         table.add_column(column, justify="right" if 1 < index < len(COLUMNS) - 1 else "left")

@@ -1,4 +1,4 @@
-"""How a run ended: the table of faults, and whether the answer is the plain loop's. Pure."""
+"""The result of a run: the table of faults, and the comparison with the plain loop. No I/O."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ COLUMNS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealingResult:
-    """How a run ended.
+    """The result of a run.
 
     Attributes:
-        about: what was run, for people.
+        about: a readable description of the run.
         elapsed_s: how long it took.
-        timeline: what happened.
-        outcomes: what became of each fault.
-        answer: against the plain loop.
-        unverified: results that too few others have found right.
-        calm_alarms: nodes that were blamed before the first fault.
-        problems: what else went wrong.
+        timeline: all events.
+        outcomes: the measurements of each fault.
+        answer: the comparison with the plain loop.
+        unverified: how many results too few other agents have confirmed.
+        calm_alarms: how many nodes were blamed before the first fault.
+        problems: any other inconsistencies.
     """
 
     about: str
@@ -49,19 +49,22 @@ class HealingResult:
 
     @property
     def ok(self) -> bool:
-        """Every fault was healed and the answer is equal."""
+        """Whether every fault was healed and all scores are correct."""
         healed = all(outcome.healed for outcome in self.outcomes)
         return healed and self.answer.ok and not (self.unverified or self.problems)
 
     @property
     def records_per_s(self) -> float:
-        """Records committed a second, from the first commit to the last: what is dealt, unless that is too much."""
+        """The records committed per second between the first and last commit.
+
+        It equals the pace, unless the agents lag.
+        """
         commits = [event for event in self.timeline.events if event.what is RunEventKind.COMMITTED]
         seconds = commits[-1].at_s - commits[0].at_s if commits else 0.0
         return sum(event.records for event in commits[1:]) / seconds if seconds > 0 else 0.0
 
     def sentences(self) -> list[str]:
-        """The end of the story, for people."""
+        """Describe the result in readable lines."""
         answer = self.answer
         found = [
             f"{answer.equal:,} of {answer.records:,} scores are those of a plain loop, bit for bit; "
@@ -72,11 +75,11 @@ class HealingResult:
         if self.calm_alarms:
             found.append(f"{self.calm_alarms} agents were blamed before there was a fault")
         blamed = [(outcome.fault.kind, sentence) for outcome in self.outcomes for sentence in outcome.blamed]
-        found += [f"blamed for nothing, after {kind}: {sentence}" for kind, sentence in blamed]
+        found += [f"false alarm after {kind}: {sentence}" for kind, sentence in blamed]
         return [*found, *self.problems]
 
     def as_json(self) -> dict[str, Any]:
-        """The same, for programs."""
+        """Return the result for ``--json``."""
         return {
             "ok": self.ok,
             "about": self.about,
@@ -94,7 +97,7 @@ class HealingResult:
 
 
 def cells(outcome: FaultOutcome) -> tuple[str, ...]:
-    """A row of the table, by `COLUMNS`."""
+    """Return one row of the table, in the order of `COLUMNS`."""
     fault = outcome.fault
     return (
         fault.kind,

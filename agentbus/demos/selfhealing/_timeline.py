@@ -1,7 +1,7 @@
-"""What happened, in order: the events of a run, and what follows from them for each fault. Pure.
+"""The events of a run, their descriptions, and the state of each agent that follows from them. No I/O.
 
-A timeline knows what somebody outside saw: what each agent's node believed and did, what stood in the shards' logs,
-what the demo did to the processes. `outcome` says what it means. Times are seconds since the run began.
+The timeline holds what an outside observer sees: the views and actions of each node, the entries of the shards' logs,
+and the faults that the demo injected. `_fault_outcomes` analyses it. Times are seconds since the start of the run.
 """
 
 from __future__ import annotations
@@ -13,28 +13,28 @@ from enum import Enum
 
 
 class RunEventKind(Enum):
-    """What an event tells. `who` did it or came to know it, `about` whom."""
+    """The kind of an event. `who` is the node that acted or observed, and `about` is the node that is affected."""
 
     STARTED = "started"  # the process of `who`
-    UP = "up"  # `who` is hosted and at work
+    UP = "up"  # `who` is ready
     ENDED = "ended"  # the process of `who`
     LINK_LOST = "link lost"  # `who` has no broker
     LINK_BACK = "link back"
-    FENCED = "fenced"  # `who` found that a shard is another's
+    FENCED = "fenced"  # `who` found that another agent owns its shard
     REFUSED = "refused"  # the server refused a write of `who`
     SUSPECTED = "suspected"  # `who` suspects `about`
     FAILED = "failed"  # `who` believes that `about` has failed
     JOINED = "joined"  # `who` believes that `about` is there
     LEFT = "left"
     CONVICTED = "convicted"  # `who` knows of a quorum's verdict on `about`; `text` is its kind
-    CLEARED = "cleared"  # ... that it is over
+    CLEARED = "cleared"  # `who` knows that the verdict was withdrawn
     ACTED = "acted"  # `who` did something about `about`: `text`
     CLAIMED = "claimed"  # `who` has claimed `shard`; `records` were made void
     COMMITTED = "committed"  # `who` has committed `records` of `shard`
     BROKER_DOWN = "broker down"
     BROKER_UP = "broker up"
     INJECTED = "fault"  # the demo did `text` to `about`
-    LIFTED = "lifted"  # ... and has ended it
+    LIFTED = "lifted"  # the demo has ended that fault
 
 
 SENTENCES = {
@@ -86,16 +86,16 @@ VERDICT_WORDS = {"lying": "reporting wrong results", "false-accuser": "accusing 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunEvent:
-    """One thing that happened.
+    """One event of a run.
 
     Attributes:
         at_s: seconds since the run began.
-        what: what.
-        who, about: names of nodes, or of brokers; empty: nobody.
-        shard: number; -1: none.
-        records: how many it concerns.
-        right: for a commit, whether all of its scores are the plain loop's.
-        text: for people; for a verdict its kind.
+        what: the kind of event.
+        who, about: the names of nodes or brokers; empty if the event has none.
+        shard: the shard's number; -1 if the event has none.
+        records: how many records are affected.
+        right: for a commit, whether all its scores are correct.
+        text: a detail, such as the kind of a verdict.
     """
 
     at_s: float
@@ -108,7 +108,7 @@ class RunEvent:
     text: str = ""
 
     def sentence(self) -> str:
-        """What happened, for people."""
+        """Describe the event in plain words."""
         template = SENTENCES[self.what]
         if self.what is RunEventKind.INJECTED:
             template = f"FAULT {self.text}: {FAULT_STARTS[self.text]}"
@@ -128,15 +128,15 @@ class RunEvent:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Injection:
-    """A fault that the demo has made.
+    """A fault that the demo has injected.
 
     Attributes:
         kind: its name, as on the command line.
-        at_s: when.
-        victims: the nodes, or the broker, that it was done to.
-        shards: those that the victims held; all, if it was done to a broker.
-        lifted_s: when the demo ended it; None: not yet, or it can't be.
-        healed_s: when the demo saw it healed; None: not yet.
+        at_s: when it was injected.
+        victims: the affected nodes, or the affected broker.
+        shards: the shards that the victims held; all shards if the victim is a broker.
+        lifted_s: when the demo ended the fault; None until then, and for a fault that the demo cannot end.
+        healed_s: when the demo saw the fault healed; None until then.
     """
 
     kind: str
@@ -154,8 +154,8 @@ class RunTimeline:
         nodes: the agents' nodes.
 
     Attributes:
-        events: all so far.
-        faults: all so far.
+        events: all events so far.
+        faults: all faults so far.
     """
 
     def __init__(self, nodes: Sequence[str]) -> None:
@@ -164,7 +164,7 @@ class RunTimeline:
         self.faults: list[Injection] = []
 
     def add(self, event: RunEvent) -> None:
-        """Notes one more; it is not before the last."""
+        """Append an event, which must not be older than the last event."""
         self.events.append(event)
 
     def window(self, fault: Injection) -> Sequence[RunEvent]:
@@ -181,7 +181,7 @@ def _at_s(event: RunEvent) -> float:
 
 
 class State(Enum):
-    """What an agent is in."""
+    """The state of an agent, as the screen and the plot show it."""
 
     STARTING = "starting"
     WELL = "well"
@@ -197,12 +197,12 @@ class State(Enum):
 BY_FAULT = {"stop": State.STOPPED, "partition": State.CUT, "lie": State.LYING, "slow": State.SLOW}
 
 NOT_DONE = ("(waits", "(refused:", "(failed", "(dry run", "(given up")
-"""What healing says of an action that it has not taken."""
+"""The outcomes with which the healer marks an action that it has not taken."""
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """A state, from when to when, in seconds since the run began."""
+    """A period that an agent spent in one state, in seconds since the start of the run."""
 
     state: State
     from_s: float
@@ -227,7 +227,7 @@ def spans(timeline: RunTimeline, node: str, now_s: float) -> list[Span]:
 
 
 def turn(state: State | None, event: RunEvent, node: str) -> State | None:
-    """The state after an event; None for one that changes nothing."""
+    """Return a node's state after an event, or None if the event does not change it."""
     match event.what:
         case RunEventKind.STARTED if event.who == node:
             return State.STARTING
@@ -258,7 +258,7 @@ def _acted(state: State | None, action: str) -> State | None:
 
 
 def rates(events: Sequence[RunEvent], node: str, bins: int, width_s: float) -> list[tuple[int, int]]:
-    """Records that a node committed in each of `bins` intervals of `width_s` seconds: all, and wrong ones."""
+    """Count a node's committed records, and the wrong ones among them, in `bins` intervals of `width_s` seconds."""
     counts = [[0, 0] for _ in range(bins)]
     for event in events:
         if event.what is RunEventKind.COMMITTED and node in ("", event.who):

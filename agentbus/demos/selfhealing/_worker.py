@@ -1,7 +1,8 @@
-"""One agent in a process of its own: ``python -m agentbus.demos.selfhealing._worker NAME ...``, started by `crew`.
+"""Run one agent in a child process: ``python -m agentbus.demos.selfhealing._worker NAME ...``.
 
-Four agents share its node: membership, detection, healing, and the scorer, which does the work. Nothing here is for the
-demo's sake but `ParentPipe` and `Misbehavior`; take them out, and it is a program that survives.
+The node hosts four agents: membership, detection, the healer, and the scorer that does the work. `ParentPipe`,
+`ReportingTransport` and `Misbehavior` exist only for the demo. Without them, this is an ordinary fault-tolerant
+program.
 """
 
 from __future__ import annotations
@@ -35,17 +36,20 @@ from .._child_processes import ParentPipe
 from ._scoring import Scoring, ShardModel, scores_of, unpack
 
 FIRST_BLOCK_S, LAST_BLOCK_S, GROWTH, BREATH_S = 0.05, 0.45, 1.25, 0.02
-"""A slow agent's event loop is blocked for so long at first, at last, so many times longer each time, with so much
-time between. Not so long that it is taken for dead: that is another fault."""
+"""How a slow agent blocks its event loop: the first and the longest block, the growth factor, and the pause between
+blocks. The blocks are too short for the agent to be declared dead, which would be a different fault.
+"""
 
 
 class Misbehavior:
-    """One process's: none until it is switched on, and gone when the process is.
+    """Makes a running agent lie, corrupt its checkpoints or slow down.
+
+    The demo switches this on from outside, the library does not know about it, and it ends when the process exits.
 
     Attributes:
-        share: of the records of its own shards that it lies about, 0 to 1.
+        share: the fraction of its own shards' records that the agent falsifies, from 0 to 1.
         poison: whether its checkpoints are wrong.
-        accuse: whether it takes others' work for wrong.
+        accuse: whether it reports other agents' work as wrong.
     """
 
     def __init__(self) -> None:
@@ -55,17 +59,17 @@ class Misbehavior:
         self._slowing: asyncio.Task[None] | None = None
 
     def lie(self, facts: Mapping[str, Any]) -> None:
-        """Begins to lie."""
+        """Start to lie."""
         self.poison = bool(facts["poison"])
         self.accuse = bool(facts["accuse"])
         self.share = 0.0 if self.poison else float(facts["share"])
 
     def slow(self) -> None:
-        """Begins to be slow."""
+        """Start to block the event loop."""
         self._slowing = asyncio.get_running_loop().create_task(_burn(), name="slow down")
 
     def results(self, batch: bytes, result: bytes, own: bool) -> bytes:
-        """The scores that are told. The same records are lied about each time, so that even a liar is consistent."""
+        """Return the scores to publish. The same records are falsified each time, so that a liar is consistent."""
         if not (own or self.accuse) or not (self.share or self.accuse):
             return result
         share = self.share if own else 1.0
@@ -74,7 +78,7 @@ class Misbehavior:
         return np.where(wrong, 1.0 - scores, scores).astype("<f8").tobytes()
 
     def state(self, state: ShardModel, own: bool) -> ShardModel:
-        """The state that is saved."""
+        """Return the state to save, which is corrupted if `poison` is set."""
         if not (own and self.poison):
             return state
         leaves = np.roll(state.leaves, 1, axis=1)
@@ -82,7 +86,7 @@ class Misbehavior:
 
 
 def _drawn(record: int) -> float:
-    """Uniform in [0, 1), the same for a record each time."""
+    """Return a pseudo-random number in [0, 1) that depends only on the record."""
     return int.from_bytes(hashlib.blake2b(record.to_bytes(8, "big"), digest_size=6).digest(), "big") / 2.0**48
 
 
@@ -98,17 +102,20 @@ async def _burn() -> None:
 
 
 class DemoPolicy(Policy):
-    """By default one that is slow is given less to do. Here it begins a new life at once."""
+    """The default healing rules with two changes. A slow agent is restarted at once, instead of getting less work."""
 
     @on_fault(SLOW, OVERLOADED)
     def slow(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """What it has done is right: no quarantine, which would make it void."""
+        """Restart a slow agent. Its results are correct, so there is no quarantine, which would void them."""
         return [Probation(), Restart()]
 
     @on_fault(FAILED)
     def failed(self, fault: Trouble, known: Known) -> Iterable[Action]:
-        """One that is taken for dead again and again is there, and too slow to answer in time: on a machine that has
-        much else to do, slowness may be seen so before anybody has measured it."""
+        """Rehost a failed agent, and restart it if it fails repeatedly.
+
+        Such an agent is alive but too slow to answer. On a busy machine, slowness can show up in this way before it is
+        measured.
+        """
         again = known.count(FAILED)
         if again < known.config.escalate_after:
             return [Rehost()]
@@ -116,15 +123,15 @@ class DemoPolicy(Policy):
 
 
 class Scorer(ShardWorker):
-    """Scores telemetry.
+    """Scores the shards that it holds, and verifies other agents' work by repeating it.
 
     Args:
         job, config, standing: as in `ShardWorker`.
-        scoring: the work itself.
-        mischief: what the demo makes of it.
+        scoring: computes the scores.
+        mischief: falsifies them when the demo asks for it.
     """
 
-    supervision = Supervision(max_restarts=0, then="escalate")  # the process ends, and whoever started it begins anew
+    supervision = Supervision(max_restarts=0, then="escalate")  # The process exits, and the demo restarts it.
 
     def __init__(
         self,
@@ -140,36 +147,36 @@ class Scorer(ShardWorker):
         self.mischief = mischief
 
     def begin(self, shard: int) -> ShardModel:
-        """Nothing is known."""
+        """Return the empty state of a shard."""
         return self.scoring.begin(shard)
 
     def step(self, state: ShardModel, batch: bytes) -> bytes:
-        """Scores of a batch."""
+        """Score a batch."""
         result = self.scoring.step(state, batch)
         return self.mischief.results(batch, result, own=unpack(batch).shard in self.held)
 
     def snapshot(self, state: ShardModel) -> bytes:
-        """The checkpoint."""
+        """Encode the state as a checkpoint."""
         return self.scoring.snapshot(self.mischief.state(state, own=state.shard in self.held))
 
     def restore(self, data: bytes) -> ShardModel:
-        """From a checkpoint."""
+        """Decode a checkpoint."""
         return self.scoring.restore(data)
 
 
 LOOK_S = 0.2
-"""Seconds between two looks for new input, and at who should hold what: twelve agents share two cores."""
+"""The polling interval for new input and shard assignments, in seconds. Twelve agents may share two CPU cores."""
 
 WATCH = WatchConfig(report_s=1.0, probe_s=0.5, stale_s=12.0, latency_floor_s=0.15, ratio=5.0, persist_s=2.0)
-"""More patient than the defaults: on two cores that twelve agents, three brokers and others share, everybody is late
-now and then."""
+"""Limits that are more tolerant than the defaults, because twelve agents and three brokers on two cores are often late.
+"""
 
 
 class ReportingTransport(NatsTransport):
-    """The wire to the brokers; tells the demo when it is lost, and of writes that the server refuses.
+    """A NATS transport that reports lost connections and rejected writes to the demo.
 
     Args:
-        parent: the demo.
+        parent: the pipe to the demo.
         url, options: as in `NatsTransport`.
     """
 
@@ -178,7 +185,7 @@ class ReportingTransport(NatsTransport):
         self._parent = parent
 
     async def connect(self, *, timeout_s: float = 5.0, watcher: LinkWatcher | None = None) -> None:
-        """As the transport does."""
+        """Connect, and report each loss and return of the connection."""
         lost = False
 
         def watch(state: LinkState, why: str) -> None:
@@ -206,7 +213,7 @@ class ReportingTransport(NatsTransport):
         ttl_s: float | None = None,
         timeout_s: float = 5.0,
     ) -> Stored:
-        """As the transport does."""
+        """Store a message, and report a result that the server rejects."""
         try:
             return await super().store(
                 subject,
@@ -226,10 +233,10 @@ class ReportingTransport(NatsTransport):
 
 
 def node_of(arguments: argparse.Namespace, parent: ParentPipe, agents: Mapping[str, Agent]) -> Node:
-    """The node: of an identity, or of a name."""
+    """Create the node, with an identity if one is given."""
     wire = partial(ReportingTransport, parent)
     if arguments.identity:
-        from agentbus.security import Identity  # which needs the extra
+        from agentbus.security import Identity  # Needs the extra.
 
         return Node(arguments.url, identity=Identity.load(arguments.identity, wire=wire), agents=agents)
     transport = wire(arguments.url, name=arguments.name)
@@ -276,16 +283,16 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
 
 
 def main() -> None:
-    """Runs the agent that the arguments say."""
+    """Parse the arguments, and run the agent."""
     parser = argparse.ArgumentParser(prog="python -m agentbus.demos.selfhealing._worker", description=__doc__)
     parser.add_argument("name")
     parser.add_argument("--url", required=True)
     parser.add_argument("--realm", default="default")
-    parser.add_argument("--identity", help="the file of an identity, in place of the realm")
+    parser.add_argument("--identity", help="identity file, instead of --realm")
     parser.add_argument("--job", required=True)
     parser.add_argument("--shards", type=int, required=True)
     parser.add_argument("--replicas", type=int, required=True)
-    parser.add_argument("--channels", type=int, required=True, help="values of a record")
+    parser.add_argument("--channels", type=int, required=True, help="number of values in a record")
     parser.add_argument("--liars", type=int, required=True, help="how many may lie at once")
     arguments = parser.parse_args()
     configure("info", json=True)

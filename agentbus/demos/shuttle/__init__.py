@@ -1,16 +1,16 @@
 """Agents in several processes watch the telemetry of a Space Shuttle for anomalies.
 
-The cast, each in a process of its own:
+Each agent runs in its own process:
 
-* the `Feeder` (`feeder`) replays the stream, window after window, as durable events;
-* several `Detector` (`detector`) share the records of each window, score them and tell one another what they saw;
-* the `AlarmDesk` (`desk`) notes one score for each record, and raises alarms.
+* `Feeder` replays the stream, window after window, as durable events;
+* several `Detector` agents share the records of each window, score them, and exchange what they have counted;
+* `AlarmDesk` stores one score for each record, and publishes an alarm for each high score.
 
-``agentbus demo`` starts them all, shows how far they are, and checks at the end that every record has exactly one
-score. Read `forest` (how a record is scored), `reference` (how what is learned is shared), `detector`, `feeder` and
-`desk`; what is left starts processes and draws tables.
+``agentbus demo`` starts them all, shows their progress, and checks at the end that every record has exactly one
+score. Start reading with `_half_space_trees` (how a record is scored) and `_reference_window` (how the model is
+shared), and then the three agents. The other modules start processes and draw tables.
 
-By hand, in three shells that share one nats-server (an agent that joins later gets its share of the work)::
+To run the agents by hand, use three shells and one nats-server. A detector that joins later shares the work::
 
     agentbus run agentbus.demos.shuttle._alarm_agent:AlarmDesk --realm shuttle
     agentbus run agentbus.demos.shuttle._detector:Detector --realm shuttle --name detector-1

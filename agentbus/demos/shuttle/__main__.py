@@ -1,7 +1,7 @@
-"""``python -m agentbus.demos.shuttle``: see `agentbus.demos.shuttle`.
+"""The command line of the default demo, ``python -m agentbus.demos.shuttle``.
 
-Exit status: 0 when every record was scored exactly once; 1 when not, or when the run failed; 2 for wrong options or
-data; 130 after Ctrl-C, 143 after SIGTERM.
+The exit status is 0 if every record was scored exactly once, 1 if not or if the run failed, 2 for invalid options or
+data, 130 after Ctrl-C, and 143 after SIGTERM.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ._telemetry import BadData, load
 
 
 def main() -> int:
-    """Runs the demo as the command line says; returns the exit status."""
+    """Parse the command line, run the demo, and return the exit status."""
     return run(parse())
 
 

@@ -1,7 +1,7 @@
-"""The alarm desk: notes one score for each record, and raises an alarm for those at or above the threshold.
+"""The agent that stores one score for each record, and raises an alarm for each score at or above the threshold.
 
-A score that comes twice, since a detector died before its work was acknowledged, is recognized by the record's
-number and counted as a repeat; it must be equal to the first, or it is counted as a conflict. The first one stays.
+A score arrives twice if a detector dies before its work is acknowledged. The record's number identifies the duplicate,
+which is counted as a repeat, and also as a conflict if its value differs. The first score is kept.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from .v1.shuttle_pb2 import (
 
 MOST_RECORDS = 10_000_000
 LONGEST_PAGE = 20_000
-"""Records in one answer: what fits into a message."""
+"""The most records in one reply, so that the reply fits into a message."""
 NOBODY = -1
 
 
 class AlarmDesk(Agent):
-    """Collects the scores, each record's once.
+    """Collects the scores, and counts each record only once.
 
     Args:
-        threshold: scores from here on, 0 to 1, are alarms.
+        threshold: the lowest score that raises an alarm, from 0 to 1.
     """
 
-    supervision = Supervision(max_restarts=0)  # one that began again would have forgotten all scores
+    supervision = Supervision(max_restarts=0)  # A restart would lose all scores.
 
     def __init__(self, threshold: float = THRESHOLD) -> None:
         self.threshold = threshold
@@ -52,7 +52,7 @@ class AlarmDesk(Agent):
 
     @rpc(Scores, Noted)
     async def note(self, batch: Scores, ctx: Context) -> Noted:
-        """Notes the scores of a batch."""
+        """Store the scores of a batch."""
         end = batch.first + len(batch.scores)
         if end > MOST_RECORDS:
             raise Refused(f"record {end}: this desk keeps {MOST_RECORDS} records at most")
@@ -80,7 +80,7 @@ class AlarmDesk(Agent):
 
     @every(0.2)
     async def report(self, ctx: Context) -> None:
-        """Tells whoever watches how far it is."""
+        """Publish the progress."""
         await ctx.publish(
             Progress(
                 records=sum(self.counts),
@@ -94,7 +94,7 @@ class AlarmDesk(Agent):
 
     @rpc(LedgerRequest, Ledger)
     async def show(self, request: LedgerRequest, ctx: Context) -> Ledger:
-        """Shows what it has noted of some records."""
+        """Return the stored scores of a range of records."""
         if request.count > LONGEST_PAGE:
             raise Refused(f"{request.count} records are too many for one answer: ask for {LONGEST_PAGE} at most")
         page = slice(request.first, request.first + request.count)
@@ -104,10 +104,10 @@ class AlarmDesk(Agent):
 
     @on_stop
     async def close(self, ctx: Context) -> None:
-        """Logs the totals, for whoever runs the desk by hand."""
+        """Log the totals, for a user who runs this agent by hand."""
         ctx.log.info("ledger", records=sum(self.counts), alarms=self.alarms, repeats=self.repeats)
 
     @rpc(TallyRequest, Tally)
     async def tally(self, request: TallyRequest, ctx: Context) -> Tally:
-        """Tells how many scores came, repeats included."""
+        """Report how many scores have arrived, including repeats."""
         return Tally(role=ROLE_ALARM_DESK, records=sum(self.counts) + self.repeats, process=os.getpid())

@@ -1,9 +1,9 @@
-"""A detector: scores its share of the records, and tells the others what it saw.
+"""The agent that scores its share of the records, and publishes what it has counted.
 
-The batches are durable events that all detectors share: each is handed to one of them, and to another if the first
-dies with it. The work on a batch can be done again with the same result, and ends with the desk's confirmation; only
-then are the others told (`reference`), and only then is the batch acknowledged. So a window is complete only when
-the desk has all of its scores, and a crash at any point costs time, not scores.
+The batches are durable events that all detectors share. Each batch goes to one detector, and to another if the first
+dies. The work on a batch is repeatable. A detector first waits until the alarm desk confirms the scores, then publishes
+the batch's profile (see `_reference_window`), and only then acknowledges the batch. A window is therefore complete only
+when the desk has all its scores, and a crash at any point costs time but no scores.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from .v1.shuttle_pb2 import ROLE_DETECTOR, Batch, Noted, Scores, Tally, TallyReq
 
 DESK = "alarm-desk"
 ACK_WAIT_S = 2.0
-"""Seconds of a detector's silence after which another gets its batch."""
+"""Seconds without a heartbeat from a detector after which its batch goes to another detector."""
 PATIENCE_S = 1.0
-"""Seconds to wait for profiles that are under way, before the others are asked."""
+"""Seconds to wait for profiles that are in flight, before asking the other agents for the reference."""
 
 
 class Detector(ReferenceKeeper):
-    """Scores records by half-space trees; learns from all detectors."""
+    """Scores records with half-space trees, which all detectors train together."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -35,7 +35,7 @@ class Detector(ReferenceKeeper):
 
     @on(Batch, durable="detectors", mailbox=1, ack_wait_s=ACK_WAIT_S, max_deliver=50)
     async def judge(self, batch: Batch, ctx: Context) -> None:
-        """Scores one batch. `mailbox=1`: takes no second one before the first is done, so that nobody hoards."""
+        """Score one batch. With `mailbox=1`, a detector takes one batch at a time and leaves the rest to others."""
         await self._know(batch.window - 1, ctx)
         if self.book.window >= batch.window:
             return  # a repeat of what was finished long ago
@@ -53,10 +53,10 @@ class Detector(ReferenceKeeper):
 
     @rpc(TallyRequest, Tally)
     async def tally(self, request: TallyRequest, ctx: Context) -> Tally:
-        """Tells how much work this process has done."""
+        """Report how many records this process has scored."""
         return Tally(role=ROLE_DETECTOR, records=self.records, process=os.getpid())
 
     async def _know(self, window: int, ctx: Context) -> None:
         if await self.book.wait(window, PATIENCE_S) or await self.catch_up(window, ctx):
             return
-        raise Busy(f"nobody has told what window {window} looked like yet")  # the batch comes again, a little later
+        raise Busy(f"the reference of window {window} is not available yet")  # The batch is redelivered shortly.

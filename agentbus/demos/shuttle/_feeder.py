@@ -1,7 +1,7 @@
-"""The feeder: replays a stream of records, one window at a time.
+"""The agent that replays a stream of records, one window at a time.
 
-It is a learner, too, so it knows when a window is complete; then it publishes the next. At most one window is under
-way, so no detector waits for a window that another batch in the stream has yet to complete.
+The feeder collects the profiles too, so it knows when a window is complete and can publish the next. Only one window is
+in progress at a time, so no detector waits for a batch that is still queued behind its own.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ STALLED_S = 6.0
 
 
 class Feeder(ReferenceKeeper):
-    """Replays a stream of records as durable events, once: a realm sees one replay.
+    """Replays a stream of records once, as durable events. A realm supports only one replay.
 
     Args:
         data: a CSV file; None for the Shuttle's telemetry.
-        label: the column of that file that says what is an anomaly, if there is one; nobody is told.
-        limit: records to replay; None for all.
-        detectors: how many must be there before it begins.
+        label: the column of that file that marks anomalies, if there is one. It is not sent to the detectors.
+        limit: how many records to replay; None for all.
+        detectors: how many detectors must be online before the replay starts.
     """
 
-    supervision = Supervision(max_restarts=0)  # a replay that began again would be another one
+    supervision = Supervision(max_restarts=0)  # A restart would start a second replay.
 
     def __init__(
         self, data: str | None = None, label: str | None = None, limit: int | None = None, detectors: int = 1
@@ -44,8 +44,11 @@ class Feeder(ReferenceKeeper):
 
     @every(1.0, immediately=True)
     async def replay(self, ctx: Context) -> None:
-        """The replay: one tick that lasts until all is scored. (Published from here, a window counts as caused by no
-        message; published on hearing a profile it would end a chain that is as long as the stream.)"""
+        """Replay all windows within a single tick of the timer.
+
+        A window that is published from a timer has no causing message. If the profile handler published it, the chain
+        of causes would grow as long as the stream.
+        """
         if self.window >= 0:
             return
         await self._gather_crew(ctx)
@@ -54,19 +57,19 @@ class Feeder(ReferenceKeeper):
             self.window = window
             await self._feed(window, ctx)
             while not await self.book.wait(window, STALLED_S):
-                ctx.log.warning("stalled: asks for what it may have missed", window=window)
+                ctx.log.warning("no progress; requesting the missing profiles", window=window)
                 if not await self.catch_up(window, ctx):
                     await self._feed(window, ctx)
         ctx.log.info("all records have been scored")
 
     @rpc(TallyRequest, Tally)
     async def tally(self, request: TallyRequest, ctx: Context) -> Tally:
-        """Tells how far the replay is."""
+        """Report how many records have been published."""
         records = min((self.window + 1) * WINDOW, len(self.telemetry.records))
         return Tally(role=ROLE_FEEDER, records=records, process=os.getpid())
 
     async def _gather_crew(self, ctx: Context) -> None:
-        """Until the desk and enough detectors are there."""
+        """Wait until the alarm desk and enough detectors are online."""
         while True:
             answers = await ctx.gather(TallyRequest(), Tally, timeout_s=0.5, at_most=self.detectors + 2)
             roles = [answer.message.role for answer in answers]
@@ -75,7 +78,7 @@ class Feeder(ReferenceKeeper):
             await asyncio.sleep(0.05)
 
     async def _feed(self, window: int, ctx: Context) -> None:
-        """Stores the parts of a window that have not been heard of."""
+        """Publish the batches of a window whose profiles have not arrived."""
         missing = [batch for batch in self._batches(window) if batch.part not in self.book.parts]
         await asyncio.gather(*(ctx.publish(batch, durable=True) for batch in missing))
 

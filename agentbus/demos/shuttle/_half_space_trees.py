@@ -1,9 +1,9 @@
-"""Half-space trees: how abnormal is a record, given how many records of the last window lay where it lies?
+"""Half-space trees, which score a record by how few records of the previous window were similar to it.
 
 Each tree cuts the space of records in half, and the halves again, along random channels. The *mass* of a node is the
 number of records of one window that fell into its half-space; an abnormal record ends in nodes of little mass. Trees
 are made from a seed before any data is seen, so equal seeds give equal trees, and the masses that two processes
-counted in theirs can be added: that is what makes sharing exact.
+counted in theirs can be added: this makes the shared model exact.
 
 Reference: S. C. Tan, K. M. Ting, T. F. Liu, "Fast Anomaly Detection for Streaming Data", IJCAI 2011: the work space,
 Algorithm 1 (building) and section 3.3 (scoring, the size limit).
@@ -28,7 +28,7 @@ WINDOW = 250
 """Records in a window."""
 SEED = 0
 SIZE_LIMIT = 0.1
-"""A node with less than this share of a window's records is not looked into."""
+"""Scoring stops at a node that has less than this fraction of a window's records."""
 LEAVES = 2**HEIGHT
 NODES = 2 * LEAVES - 1
 MOST = TREES * WINDOW * NODES
@@ -44,7 +44,7 @@ class Ranges:
 
     @classmethod
     def of(cls, records: Floats) -> Ranges:
-        """Of one record at least."""
+        """Return the ranges of one or more records."""
         return cls(records.min(axis=0), records.max(axis=0))
 
     def __or__(self, other: Ranges) -> Ranges:
@@ -57,10 +57,10 @@ class Ranges:
 
 
 class HalfSpaceForest:
-    """The trees' structure. It never changes; what is learned is a table of masses.
+    """The fixed structure of the trees. The learned state is a separate table of masses.
 
     Args:
-        channels: values of a record.
+        channels: the number of values in a record.
         seed: equal seeds make equal trees.
     """
 
@@ -89,7 +89,7 @@ class HalfSpaceForest:
             self._grow(tree, child, [*space[:channel], half, *space[channel + 1 :]], chance)
 
     def walk(self, scaled: Floats) -> Paths:
-        """The way of each record down each tree."""
+        """Return the path of each record through each tree."""
         row = np.arange(len(scaled))[:, None]
         node = np.zeros((len(scaled), TREES), dtype=np.int64)
         paths = [node]
@@ -105,8 +105,10 @@ class HalfSpaceForest:
         return np.bincount(place.ravel(), minlength=TREES * LEAVES).reshape(TREES, LEAVES)
 
     def score(self, paths: Paths, masses: Counts) -> Floats:
-        """From 0, as normal as can be, to 1. A node's mass counts twice as much as its parent's, down to the first
-        node that is nearly empty."""
+        """Score records from 0 (normal) to 1.
+
+        A node's mass counts twice as much as its parent's, down to the first node that is nearly empty.
+        """
         total = np.zeros(paths[0].shape)
         going_on = np.ones(paths[0].shape, dtype=bool)
         for depth, node in enumerate(paths):
@@ -117,7 +119,7 @@ class HalfSpaceForest:
 
 
 def masses(leaves: Counts) -> Counts:
-    """The mass of every node, from the leaves' up: a node's is the sum of its children's."""
+    """Compute the mass of every node from the leaves, as the sum of its children's masses."""
     levels = [leaves]
     while levels[0].shape[1] > 1:
         below = levels[0]

@@ -1,11 +1,11 @@
-"""What the detectors share: profiles of parts of a window, which add up to the reference for the next window.
+"""The model that the detectors share: profiles of the parts of a window, which add up to the next window's reference.
 
-A part's profile is how many of its records fell into each leaf, and the range of each channel. Whoever has heard the
-profiles of all parts of window w has reference w; all who have it have the same. Records of window w + 1 are scored
-against it, so that a score depends on the data only: not on who scored the record, nor on how many there were, nor
-on when. The first window is one part, since nobody knows yet how to scale; its records score 0.
+A part's profile holds how many of its records fell into each leaf, and the range of each channel. An agent that has the
+profiles of all parts of window w has reference w, which is identical everywhere. Records of window w + 1 are scored
+against that reference. A score therefore depends only on the data, and not on the detector, the number of detectors or
+the timing. The first window is a single part, because the scaling is not known yet, and its records score 0.
 
-Invariant: a `ProfileCollector` holds at most one reference, that of the newest complete window, and the parts of the next one.
+A `ProfileCollector` holds only the reference of the newest complete window, and the parts of the next window.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from ._half_space_trees import LEAVES, TREES, Counts, HalfSpaceForest, Paths, Ra
 from .v1.shuttle_pb2 import Batch, Profile, Reference, ReferenceRequest
 
 PARTS = 4
-"""Batches that a window is cut into: how many detectors can be at work at once."""
+"""The number of batches in a window, which is how many detectors can work at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class WindowReference:
-    """What there is to know when a window is complete: its masses, and the ranges of all windows so far."""
+    """The masses of a complete window, and the ranges of all windows so far."""
 
     window: int
     leaves: Counts
@@ -53,7 +53,7 @@ class ProfileCollector:
         return frozenset(self._parts)
 
     def add(self, profile: Profile) -> bool:
-        """Notes a part of the next window; any other is ignored. Whether the window is complete now."""
+        """Record a part of the next window, and ignore any other profile. Return whether the window is now complete."""
         if profile.window != self.window + 1:
             return False
         self._parts[profile.part] = profile
@@ -70,14 +70,14 @@ class ProfileCollector:
         return True
 
     def turn_to(self, learned: WindowReference) -> None:
-        """A window has become complete."""
+        """Adopt the reference of a completed window, and wake the waiting tasks."""
         self.learned = learned
         self._parts = {}
         self._complete.set()
         self._complete = asyncio.Event()
 
     async def wait(self, window: int, timeout_s: float) -> bool:
-        """Whether the window is complete, at the latest after `timeout_s` seconds."""
+        """Wait up to `timeout_s` seconds for a window to be complete, and return whether it is."""
         try:
             async with asyncio.timeout(timeout_s):
                 while self.window < window:
@@ -105,9 +105,9 @@ def read_leaves(data: bytes, kind: str) -> Counts:
 
 
 class ReferenceKeeper(Agent):
-    """Keeps the book: hears every profile, and tells whoever missed some. The feeder and the detectors are learners.
+    """The base class of the feeder and the detectors, which collects profiles and serves the reference.
 
-    Profiles are live events, lost to whoever is not connected; `catch_up` closes the gap.
+    Profiles are not durable, so an agent misses them while it is disconnected. `catch_up` closes that gap.
     """
 
     def __init__(self) -> None:
@@ -115,12 +115,12 @@ class ReferenceKeeper(Agent):
 
     @on(Profile)
     async def hear(self, profile: Profile, ctx: Context) -> None:
-        """Adds what another saw, or I."""
+        """Add a profile from any detector, including this agent."""
         self.book.add(profile)
 
     @rpc(ReferenceRequest, Reference)
     async def tell(self, request: ReferenceRequest, ctx: Context) -> Reference:
-        """Tells the newest reference, if it is the one asked for."""
+        """Return the newest reference, if it belongs to the requested window."""
         learned = self.book.learned
         if learned is None or learned.window != request.window:
             raise Refused(f"the newest window I know is {self.book.window}")
@@ -132,7 +132,7 @@ class ReferenceKeeper(Agent):
         )
 
     async def catch_up(self, window: int, ctx: Context) -> bool:
-        """Asks all others for a window's reference; whether one had it."""
+        """Ask all other agents for a window's reference, and return whether it is now known."""
         answers = await ctx.gather(ReferenceKeeper.tell, ReferenceRequest(window=window), timeout_s=1.0, at_most=1)
         for answer in answers:
             reference = answer.message

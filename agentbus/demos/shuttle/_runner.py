@@ -1,4 +1,4 @@
-"""One run from start to end: starts the crew, follows it, asks the desk for its ledger, and judges."""
+"""Run the default demo: start the agents, follow their progress, fetch all scores, and verify them."""
 
 from __future__ import annotations
 
@@ -29,22 +29,22 @@ from .v1.shuttle_pb2 import Ledger, LedgerRequest, Progress, Tally, TallyRequest
 
 FEEDER = "feeder"
 STALLED_S = 90.0
-"""Seconds without one more record after which a run has failed. A busy machine may take 30 to start the processes."""
+"""A run fails after this many seconds without a new score. A busy machine may need 30 to start the processes."""
 KILL_AT = 0.4
-"""The share of the records after which a detector is killed, if one is to be."""
+"""The fraction of the records after which ``--kill`` kills a detector."""
 
 
 class ShuttleScreen(Protocol):
-    """What shows the progress."""
+    """Displays the progress."""
 
     def show(self, progress: Progress, killed: Sequence[str]) -> None:
-        """Shows it."""
+        """Display a progress report and the killed detectors."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShuttlePlan:
-    """What to run. See `options`."""
+    """The data and the options of one run."""
 
     telemetry: Telemetry
     data: str | None
@@ -57,7 +57,7 @@ class ShuttlePlan:
 
 
 class Viewer(Agent):
-    """Follows the desk's reports."""
+    """Receives the progress reports of the alarm desk."""
 
     def __init__(self) -> None:
         self.reports: asyncio.Queue[Progress] = asyncio.Queue(maxsize=1)
@@ -112,19 +112,20 @@ class AgentProcesses(ChildProcesses):
 
 
 async def run(plan: ShuttlePlan, url: str | None, folder: Path, screen: ShuttleScreen) -> ShuttleResult:
-    """Runs the plan on the broker at `url`, by default on a nats-server of its own in `folder`; a secure one in a realm
-    of its own.
+    """Run the demo on the broker at `url`, by default on an embedded nats-server in `folder`.
+
+    A secure run creates its own realm and server.
 
     Raises:
-        MemberFailed: a process ended that should not have.
-        Stalled: nothing went on for `STALLED_S` seconds.
+        MemberFailed: a process has exited unexpectedly.
+        Stalled: no record was scored for `STALLED_S` seconds.
         AgentBusError: the broker can't be reached.
     """
     realm = f"shuttle-{secrets.token_hex(4)}"
     viewer = Viewer()
     if plan.secure:
         from agentbus.demos._temporary_realm import secured
-        from agentbus.security import Identity  # which need the extra
+        from agentbus.security import Identity  # Needs the extra.
         from agentbus.security.realm._permissions import Layout
 
         async with secured(folder, Layout(realm=realm), streams=LIMITS) as keys:
@@ -159,7 +160,7 @@ def _detectors(plan: ShuttlePlan) -> list[str]:
 
 
 async def _follow(plan: ShuttlePlan, crew: AgentProcesses, viewer: Viewer, screen: ShuttleScreen) -> Progress:
-    """Until every record has a score; returns the last report."""
+    """Show the progress until every record has a score, and return the last report."""
     loop = asyncio.get_running_loop()
     total = len(plan.telemetry.records)
     seen, moved_at = 0, loop.time()

@@ -1,4 +1,4 @@
-"""What people see: live progress on a terminal, plain lines elsewhere, and a table at the end."""
+"""The output of the default demo: a live table on a terminal, plain lines elsewhere, and a summary at the end."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def introduction(plan: ShuttlePlan) -> str:
 
 
 class ShuttleLog:
-    """A line a second, for logs and pipes."""
+    """Prints one line per second, for logs and pipes."""
 
     def __init__(self, console: Console, total: int) -> None:
         self._console = console
@@ -38,7 +38,7 @@ class ShuttleLog:
         self._shown: int = -1
 
     def show(self, progress: Progress, killed: Sequence[str]) -> None:
-        """Prints a line when it is time, and something has changed; the last one always."""
+        """Print a line if one is due and the count has changed. The final line is always printed."""
         now = time.monotonic()
         due = now - self._shown_at >= LINE_S or progress.records >= self._total
         if due and progress.records != self._shown:
@@ -48,7 +48,7 @@ class ShuttleLog:
 
 
 class ShuttleLiveView:
-    """A table that changes in place."""
+    """Shows a table that updates in place."""
 
     def __init__(self, live: Live, total: int) -> None:
         self._live = live
@@ -74,7 +74,7 @@ class ShuttleLiveView:
 
 
 def show_verdict(console: Console, verdict: ShuttleResult) -> None:
-    """Prints the table and what it means."""
+    """Print the totals of each agent, and the result of the run."""
     table = Table(title=verdict.source)
     for column in ("agent", "process", "records seen", "records scored"):
         table.add_column(column, justify="left" if column == "agent" else "right")

@@ -1,4 +1,4 @@
-"""What a run came to: who did how much, how good the scores are, and whether every record has exactly one."""
+"""The result of a run: the work of each agent, the quality of the scores, and whether each record has exactly one."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ NOBODY = -1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentTotals:
-    """One agent of the run.
+    """The work that one agent has done.
 
     Attributes:
-        records: what it says it handled; None when it was killed and can't be asked.
-        scored: records that it was the first to score.
+        records: how many records the agent reports to have handled; None if it was killed.
+        scored: how many records it was the first to score.
     """
 
     name: str
@@ -36,8 +36,8 @@ class ShuttleResult:
 
     Attributes:
         auc: area under the ROC curve of all scores against the labels; None without labels of both kinds.
-        repeats: scores that came a second time, equal to the first.
-        problems: what did not add up; empty when all is well.
+        repeats: how many scores arrived a second time.
+        problems: the inconsistencies that were found; empty on success.
     """
 
     source: str
@@ -56,14 +56,14 @@ class ShuttleResult:
         return not self.problems
 
     def as_json(self) -> dict[str, object]:
-        """For programs."""
+        """Return the result for ``--json``."""
         return {**asdict(self), "ok": self.ok}
 
 
 def roc_auc(scores: Floats, labels: NDArray[np.bool_]) -> float | None:
-    """The chance that an anomaly scores above a normal record, ties counting half: exact, by ranks.
+    """Return the probability that an anomaly scores above a normal record, where ties count half.
 
-    Reference: Mann and Whitney 1947. None when there are no anomalies, or nothing else.
+    The value is computed exactly, from ranks (Mann and Whitney 1947). It is None unless both kinds of record occur.
     """
     positives = int(labels.sum())
     negatives = len(labels) - positives
@@ -79,12 +79,12 @@ def roc_auc(scores: Floats, labels: NDArray[np.bool_]) -> float | None:
 def check(
     total: int, scores: Floats, scored_by: NDArray[np.int64], counts: dict[str, int], conflicts: int
 ) -> Sequence[str]:
-    """What does not add up, record by record and in total.
+    """Return the inconsistencies in the stored scores.
 
     Args:
-        total: records that were to be scored.
-        scores: the desk's, by record.
-        scored_by: whose score it is, by record; -1 for nobody's.
+        total: how many records should have been scored.
+        scores: the stored score of each record.
+        scored_by: the index of the detector that scored each record; -1 for none.
         counts: how many scores of each detector the desk has kept.
         conflicts: second scores that differed from the first.
     """

@@ -1,10 +1,10 @@
-"""The records: the Shuttle's telemetry, or a CSV file of your own.
+"""Load the records of a demo: the Shuttle telemetry, or a user's CSV file.
 
-The Shuttle's: Statlog (Shuttle), 49,097 records of 9 channels, 3,511 of them labelled as anomalies. It comes with
-agentbus; ``agentbus/demos/data/LICENSE.txt`` says where it is from.
+The Statlog (Shuttle) data set has 49,097 records of 9 channels, of which 3,511 are labelled as anomalies. It ships with
+agentbus, and ``agentbus/demos/data/LICENSE.txt`` gives its source.
 
-Your own: a header row, then a row of numbers for each record; one column may hold labels, 0 or 1. It is read like the
-files of ``agentbus detect``.
+A user's file has a header row, and then a row of numbers for each record. One column may hold the labels 0 and 1. The
+file is parsed like the input of ``agentbus detect``.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ LABELS = {"0": False, "1": True, "0.0": False, "1.0": True, "false": False, "tru
 
 
 class BadData(ValueError):
-    """A file that can't be replayed. Says which line, and why."""
+    """A file cannot be replayed. The message gives the line and the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +38,9 @@ class Telemetry:
     """A stream of records.
 
     Attributes:
-        source: where it is from, for people.
+        source: a readable name for the origin of the records.
         channels: the columns' names.
-        records: one row a record.
+        records: one row for each record.
         labels: which records are anomalies, if that is known.
     """
 
@@ -71,7 +71,7 @@ def load(data: str | None, label: str | None = None, limit: int | None = None) -
 
 
 def shuttle() -> Path:
-    """Where the Shuttle's telemetry is."""
+    """Return the path of the Shuttle telemetry."""
     return Path(__file__).parents[1] / "data" / "shuttle.csv.gz"
 
 

@@ -1,7 +1,7 @@
-"""One agent in a process of its own: ``python -m agentbus.demos.shuttle._worker ROLE NAME ...``, started by `crew`.
+"""Run one agent of the default demo in a child process: ``python -m agentbus.demos.shuttle._worker ROLE NAME ...``.
 
-Standard input is a pipe that the parent holds and never writes to. When it ends, the parent is gone, however it
-went, and this process ends as well.
+Standard input is a pipe that the parent never writes to. The pipe closes when the parent exits for any reason, and this
+process then exits too.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ from ._feeder import Feeder
 ROLES: dict[str, type[Agent]] = {"feeder": Feeder, "detector": Detector, "alarm-desk": AlarmDesk}
 LIMITS = StreamLimits(max_age_s=3600.0)
 DRAIN_S = 1.0
-"""Seconds that a handler may go on when the process is to end: the feeder's replay would go on for longer than anybody
-waits after Ctrl-C."""
+"""Seconds that a handler may continue during shutdown.
+
+It is short, because the feeder's replay would outlast Ctrl-C.
+"""
 
 
 def node_of(arguments: argparse.Namespace, agents: dict[str, Agent]) -> Node:
-    """The node: of an identity, or of a name."""
+    """Create the node, with an identity if one is given."""
     if arguments.identity:
         from agentbus.security import Identity
 
@@ -52,14 +54,14 @@ async def host(node: Node) -> None:
 
 
 def main() -> None:
-    """Runs the agent that the arguments say."""
+    """Parse the arguments, and run the agent."""
     parser = argparse.ArgumentParser(prog="python -m agentbus.demos.shuttle._worker", description=__doc__)
     parser.add_argument("role", choices=ROLES)
     parser.add_argument("name")
     parser.add_argument("--url")
     parser.add_argument("--realm", default="default")
-    parser.add_argument("--identity", help="the file of an identity, in place of the two above")
-    parser.add_argument("--options", type=json.loads, default={}, help="the agent's own, in JSON")
+    parser.add_argument("--identity", help="identity file, instead of --url and --realm")
+    parser.add_argument("--options", type=json.loads, default={}, help="the agent's arguments, as JSON")
     arguments = parser.parse_args()
     configure("info", json=True)
     agent = ROLES[arguments.role](**arguments.options)

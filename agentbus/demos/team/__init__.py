@@ -1,7 +1,7 @@
-"""A team of agents that talk: a planner, three workers, an agent with a timetable, and a person.
+"""A team of language-model agents: a planner, three workers, an agent with a timetable, and a person who approves.
 
-``agentbus demo team`` runs it. Read in this order: `agents` (the team), `worker` (a worker's process), `script` (what
-the models say), `person` (who approves), `story` and `screen` (what is seen), `performance` (a whole run).
+``agentbus demo team`` runs it. Read `_agents`, `_worker` (a worker's process), `_model_script` (the scripted replies),
+`_approval_prompt`, `_run_history`, `_screen` and `_runner`, in this order.
 """
 
 __all__: list[str] = []

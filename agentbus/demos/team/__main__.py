@@ -1,7 +1,7 @@
-"""``python -m agentbus.demos.team``: a planner and three workers do a task, while two of them are killed.
+"""The command line of the team demo, ``python -m agentbus.demos.team``.
 
-Exit status: 0 when all subtasks were answered; 1 when not, or when the run failed; 2 for wrong options; 130 after
-Ctrl-C, 143 after SIGTERM.
+The exit status is 0 if all subtasks were answered, 1 if not or if the run failed, 2 for invalid options, 130 after
+Ctrl-C, and 143 after SIGTERM.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ._options import parse
 
 
 def main() -> int:
-    """Runs the demo as the command line says; returns the exit status."""
+    """Parse the command line, run the demo, and return the exit status."""
     return run(parse())
 
 

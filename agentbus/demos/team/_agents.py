@@ -22,7 +22,7 @@ SPLIT = "Give each member one subtask. They work at the same time, and each sees
 REPORT = "Say in one sentence what is ready. These are the results:"
 WORK = "You are a member of a team. Do your subtask, with your tools where they help. Answer in at most 50 words."
 ATTEMPTS = 5
-"""How often the planner asks for an answer to a subtask."""
+"""How many times the planner tries to get a subtask answered."""
 FREE_CENTS = 10_000
 """Orders up to this price need no approval."""
 
@@ -46,32 +46,32 @@ class SubtaskWatcher(Protocol):
     """Follows the work on one subtask."""
 
     def begins(self, deal: Deal[Part]) -> None:
-        """A worker has begun to answer."""
+        """Record that a worker has started to answer."""
         ...
 
     async def hears(self, worker: str, part: Part) -> None:
-        """It has sent a part."""
+        """Record a chunk of the worker's answer."""
         ...
 
     def ends(self, error: AgentBusError | None) -> None:
-        """The answer is over: whole, or broken off by an error."""
+        """Record that the answer is complete, or was interrupted by `error`."""
         ...
 
 
 class WatcherFactory(Protocol):
-    """Whoever watches the planner."""
+    """Creates a watcher for each subtask of the planner."""
 
     def watch(self, subtask: Subtask, ctx: Context) -> SubtaskWatcher:
-        """Follows a new subtask."""
+        """Return the watcher for a new subtask."""
         ...
 
 
 class Planner(Agent):
-    """Splits a task, and hands the parts out to whoever does them for the least.
+    """Splits a task into subtasks, and awards each to the cheapest worker.
 
     Args:
         model: splits the task.
-        watchers: see all answers as they come.
+        watchers: receive all answers as they are streamed.
     """
 
     def __init__(self, model: Model, watchers: WatcherFactory) -> None:
@@ -80,7 +80,7 @@ class Planner(Agent):
 
     @rpc(Ask, Part)
     async def plan(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
-        """Has a task done."""
+        """Plan a task, delegate its subtasks, and summarize the results."""
         async with ctx.session(ask.session) as session:
             async for part in self._remark(session, f"{ANNOUNCE} {ask.text}"):
                 yield part
@@ -94,7 +94,7 @@ class Planner(Agent):
                 yield part
 
     async def _remark(self, session: Session, text: str) -> AsyncIterator[Part]:
-        """Streams one line for the user. The work goes on even if the model finds no end."""
+        """Stream one line for the user. The work continues even if the model's reply is cut off."""
         with suppress(AnswerCutOff):
             async for part in self._model.talk(session, text, instructions=PLAN):
                 yield part
@@ -138,12 +138,12 @@ class Planner(Agent):
 
 
 class TeamWorker(Agent):
-    """Does subtasks of all kinds, one kind for less.
+    """Does subtasks of every kind, and bids less for its own skill.
 
     Args:
         model: does the work.
-        skill: the kind that it is good at.
-        cents: its price for that; three times as much for others.
+        skill: the kind of subtask that it is good at.
+        cents: its price for that kind. Other kinds cost three times as much.
     """
 
     def __init__(self, model: Model, skill: str, cents: int) -> None:
@@ -153,7 +153,7 @@ class TeamWorker(Agent):
 
     @cooperative(Subtask, Part, concurrency=3)
     async def work(self, subtask: Subtask, ctx: Context) -> AsyncIterator[Part]:
-        """Answers word by word."""
+        """Stream the answer to a subtask."""
         tools = [self.order, *ctx.tools("timetable")]
         async with ctx.session("") as session:
             async for part in self._model.talk(session, subtask.text, tools=tools, instructions=WORK):
@@ -161,7 +161,7 @@ class TeamWorker(Agent):
 
     @work.cost
     def price(self, subtask: Subtask) -> float:
-        """In cents."""
+        """Return the bid in cents."""
         return self._cents * (1 if subtask.skill == self._skill else 3)
 
     @tool(approval="spending", when=lambda call: call.cents > FREE_CENTS)
@@ -171,7 +171,7 @@ class TeamWorker(Agent):
 
 
 class TrainStation(Agent):
-    """Knows when trains leave."""
+    """Provides the train timetable as a tool."""
 
     @tool(tags=["timetable"])
     async def departures(self, to: str) -> str:

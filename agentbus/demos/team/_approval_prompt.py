@@ -1,4 +1,4 @@
-"""The person who approves what the team spends: asked at the terminal, and answered for if nobody is there."""
+"""Ask the person at the terminal to approve the team's spending, and approve automatically if nobody answers."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from agentbus.security.approvals import (
 )
 
 PATIENCE_S = 8.0
-"""Seconds that the person has at a terminal."""
+"""Seconds that a person at a terminal has to answer."""
 ALONE_S = 2.0
-"""Seconds until the demo answers where there is no terminal."""
+"""Seconds until the demo answers by itself when there is no terminal."""
 
 LOOKS, LOOK_S = 30, 0.1
-"""How often to look for a call that waits, and the seconds between two looks."""
+"""How many times to poll for a pending call, and the seconds between two polls."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApprovalQuestion:
-    """What the person is asked.
+    """The question that is currently shown.
 
     Attributes:
         text: the question.
@@ -46,19 +46,19 @@ class ApprovalQuestion:
 
 
 def desk_of(worker: str) -> str:
-    """The name of the agent that asks for a worker's approvals."""
+    """Return the name of the agent that holds a worker's pending approvals."""
     return f"{worker}-approvals"
 
 
 class ApprovalPrompt:
-    """Signs answers to calls that wait.
+    """Asks the user about pending tool calls, and signs the answers.
 
     Args:
-        tell: takes each question as a line.
+        tell: receives each question as a line.
 
     Attributes:
-        key: the public key, for the desks.
-        question: what is asked now.
+        key: the public key, which the approval agents trust.
+        question: the current question, if any.
         there: whether there is a terminal.
     """
 
@@ -66,14 +66,14 @@ class ApprovalPrompt:
         self._pair = KeyPair.create()
         self._tell = tell
         self._pressed: asyncio.Future[bool] | None = None
-        self._one = asyncio.Lock()  # question at a time
+        self._one = asyncio.Lock()  # Only one question is shown at a time.
         self.key = self._pair.public
         self.question: ApprovalQuestion | None = None
         self.there = False
 
     @contextmanager
     def at_terminal(self) -> Generator[None]:
-        """Takes single keys from the terminal, if there is one, while the context is open."""
+        """Read single key presses from the terminal, if there is one, until the context ends."""
         file, loop = 0, asyncio.get_running_loop()
         self.there = os.isatty(file) and os.tcgetpgrp(file) == os.getpgrp()
         if not self.there:
@@ -95,10 +95,10 @@ class ApprovalPrompt:
                 self._pressed.set_result(key == "y")
 
     async def answer(self, ctx: Context, worker: str) -> str:
-        """Answers the call that waits at a worker's desk. Returns what was said, and by whom."""
+        """Ask about a worker's pending call and send the answer. Return a description of the decision."""
         desk = desk_of(worker)
         async with self._one:
-            for _ in range(LOOKS):  # the worker tells of its call a moment before the desk has it
+            for _ in range(LOOKS):  # The worker announces its call just before the call is pending.
                 waiting = await ctx.request(WaitingRequest(), WaitingReply, to=desk)
                 if waiting.calls:
                     return await self._answer(ctx, desk, waiting)

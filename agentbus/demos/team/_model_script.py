@@ -1,4 +1,4 @@
-"""What the models say when no real one is asked: the script of the demo's own model server."""
+"""The scripted replies of the demo's own model server, which is used when no real model is configured."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PLAN = (("research", ROUTE), ("order", LUNCH), ("write", LETTER))
 
 
 def script(messages: list[dict[str, Any]], tools: list[dict[str, Any]]) -> Iterator[object]:
-    """Answers as the planner's model, or as a worker's."""
+    """Yield the reply of the planner's model or of a worker's model."""
     asked = next(str(message["content"]) for message in reversed(messages) if message["role"] == "user")
     result = str(messages[-1]["content"]) if messages[-1]["role"] == "tool" else ""
     if asked.startswith(ANNOUNCE):

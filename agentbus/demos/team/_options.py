@@ -1,4 +1,4 @@
-"""The options of the demo, and what it needs."""
+"""The command-line options of the team demo, and the check for its extras."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ NEEDS = "the team needs models and keys: pip install 'agentbus-network[demo,secu
 
 
 def add_options(parser: ArgumentParser) -> None:
-    """All but ``--json``, which every command has."""
+    """Add all options except ``--json``, which every command has."""
     parser.add_argument(
         "--model", default=MODEL, metavar="NAME", help=f"the model to ask at OPENAI_BASE_URL (default {MODEL})"
     )
     parser.add_argument(
-        "--pace", type=float, default=10.0, metavar="W", help="words a second of the scripted model (default 10)"
+        "--pace", type=float, default=10.0, metavar="W", help="words per second of the scripted model (default 10)"
     )
 
 
 def check(options: Namespace) -> None:
-    """Raises `ValueError` when they make no sense, or something is not installed."""
+    """Raise `ValueError` if the options are invalid, or an extra is not installed."""
     if not 1.0 <= options.pace <= 1000.0:
         raise ValueError(f"--pace {options.pace:g}: use 1 to 1000 words a second")
     if not options.model.strip():
@@ -33,6 +33,6 @@ def check(options: Namespace) -> None:
 
 
 def parse(words: Sequence[str] | None = None) -> Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
-    about = "A team of agents that talk does a task, while two of them are killed."
+    """Parse the options, and exit with status 2 if they are invalid."""
+    about = "A team of language-model agents does a task, while two of them are killed."
     return parsed("agentbus.demos.team", about, add_options, check, words)

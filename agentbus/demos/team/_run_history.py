@@ -1,4 +1,4 @@
-"""What happens in a run: who answers which subtask, what breaks off, and who takes over."""
+"""Record which worker answers each subtask, which answers are interrupted, and which worker takes over."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ class Paragraph(NamedTuple):
 
 @dataclass(slots=True)
 class WorkerStatus:
-    """A worker.
+    """The state and the totals of one worker.
 
     Attributes:
-        state: of its process.
-        answered: the skills of the subtasks that it has answered to the end.
-        broken: what became of its other answers.
-        tokens: that its model has counted.
+        state: the state of its process.
+        answered: the skills of the subtasks that it has completed.
+        broken: a description of each interrupted answer.
+        tokens: the tokens that its model has used.
     """
 
     state: Literal["starts", "ready", "killed"] = "starts"
@@ -40,20 +40,20 @@ class WorkerStatus:
 
 
 class TeamHistory:
-    """A run so far.
+    """The state of a run, built from the planner's and the workers' events.
 
     Args:
-        names: the workers'.
-        tell: takes a line about each thing that happens.
-        approve: answers the call of a worker that waits for a person, and returns what was said.
-        say: takes the planner's words as they arrive.
+        names: the workers' names.
+        tell: receives a line for each event.
+        approve: asks for the approval of a worker's pending call, and returns the decision as text.
+        say: receives the planner's words as they arrive.
 
     Attributes:
         members: the workers, by name.
         lanes: the subtasks.
-        planned: what the planner has said.
-        tokens: that the planner's model has counted.
-        closed: whether the processes end because the run is over.
+        planned: the planner's text so far.
+        tokens: the tokens that the planner's model has used.
+        closed: whether the run is over, so that exits of processes are expected.
     """
 
     def __init__(
@@ -73,13 +73,13 @@ class TeamHistory:
         self._say = say
 
     def planner_says(self, part: Part) -> None:
-        """Notes and shows a part of the planner's answer."""
+        """Record and show a chunk of the planner's answer."""
         self.planned += part.text
         self.tokens += part.tokens
         self._say(part.text)
 
     def hear(self, name: str, facts: Mapping[str, Any]) -> None:
-        """Notes what is told of a worker's process."""
+        """Record a message from a worker's process, or its exit."""
         member = self.members[name]
         if facts["word"] == "ready":
             member.state = "ready"
@@ -88,7 +88,7 @@ class TeamHistory:
             self.tell(f"{name}: killed")
 
     def watch(self, subtask: Subtask, ctx: Context) -> SubtaskHistory:
-        """Follows a subtask; see `agents.Watchers`."""
+        """Start the history of a subtask; see `WatcherFactory`."""
         self.lanes.append(SubtaskHistory(self, subtask, ctx))
         self.tell(f"planner: who does this? {subtask.skill}: {subtask.text}")
         return self.lanes[-1]
@@ -99,7 +99,7 @@ class TeamHistory:
         return bool(self.lanes) and all(lane.done for lane in self.lanes)
 
     def as_json(self) -> dict[str, Any]:
-        """The result, for programs."""
+        """Return the result for ``--json``."""
         return {
             "ok": self.ok,
             "planner": {"text": self.planned.strip(), "tokens": self.tokens},
@@ -112,12 +112,12 @@ class TeamHistory:
 
 
 class SubtaskHistory:
-    """The work on one subtask; an `agents.Watcher`.
+    """Records the work on one subtask, as a `SubtaskWatcher`.
 
     Attributes:
-        entries: what has happened, the oldest first.
-        answer: the words of the present worker.
-        done: whether that is the whole answer.
+        entries: the paragraphs to show, the oldest first.
+        answer: the current worker's text so far.
+        done: whether that text is the complete answer.
     """
 
     def __init__(self, story: TeamHistory, subtask: Subtask, ctx: Context) -> None:
@@ -131,7 +131,7 @@ class SubtaskHistory:
         self._broken: list[tuple[str, str]] = []
 
     def begins(self, deal: Deal[Part]) -> None:
-        """A worker has won, and begins to answer."""
+        """Record that a worker has won the subtask and started to answer."""
         winner = deal.winners[0]
         for name in deal.failures:
             self._breaks(name, "before the first word")
@@ -142,7 +142,7 @@ class SubtaskHistory:
         self._add("worker", f"{winner.by} for {winner.price:.0f} cents")
 
     async def hears(self, worker: str, part: Part) -> None:
-        """A part of its answer has come."""
+        """Record a chunk of the answer, and ask for approval if the worker waits for one."""
         member = self._story.members[worker]
         member.tokens += part.tokens
         if part.text:
@@ -158,7 +158,7 @@ class SubtaskHistory:
             self._add("event", await self._story.approve(self._ctx, worker))
 
     def ends(self, error: AgentBusError | None) -> None:
-        """The answer is whole, or has broken off."""
+        """Record that the answer is complete, or was interrupted by `error`."""
         if error is None:
             self.done = True
             self._story.members[self._worker].answered.append(self.subtask.skill)

@@ -1,4 +1,4 @@
-"""A run from beginning to end: a broker, a model server, the workers' processes, and the planner."""
+"""Run the team demo: start a broker, a model server, the workers' processes and the planner."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ from ._run_history import TeamHistory
 
 REALM = "team"
 WORKERS = {"anna": ("research", 3), "bert": ("write", 2), "carla": ("order", 2)}
-"""What each does for less, and for how many cents."""
+"""Each worker's skill, and its price for that skill in cents."""
 CUTS = {"anna": 24, "bert": 0}
-"""After how many parts of an answer the first process of a worker is killed."""
+"""The number of chunks after which a worker's first process is killed."""
 
 
 async def perform(story: TeamHistory, approver: str, folder: Path, *, model: str, pace: float) -> None:
     """Runs the demo.
 
     Args:
-        story: told of all that happens.
+        story: records all events.
         approver: the public key of the person who approves what the workers spend.
-        folder: an empty one, for logs and the broker.
-        model: the name of the model, on a real server.
-        pace: words a second, on the scripted one.
+        folder: an empty folder for the logs and the broker.
+        model: the name of the model, if a real server is used.
+        pace: the words per second of the scripted server.
 
     Raises:
         AgentBusError: the broker is not up, or the planner has failed.
@@ -79,7 +79,7 @@ async def perform(story: TeamHistory, approver: str, folder: Path, *, model: str
 
 
 async def _work(story: TeamHistory, node: Node, ready: asyncio.Event) -> None:
-    """Gives the planner its task when all workers are there."""
+    """Give the planner its task when all workers are ready."""
     await asyncio.to_thread(import_module, "openai")  # takes a second, while the workers start
     await ready.wait()
     async with node.stream(Ask(text=TASK), Part, to="planner") as answer:

@@ -1,4 +1,4 @@
-"""What people see: the answers side by side on a terminal, plain lines elsewhere, and a summary at the end."""
+"""The output of the team demo: the answers side by side on a terminal, plain lines elsewhere, and a summary."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from ._run_history import SubtaskHistory, TeamHistory
 STYLES = {"worker": "bold cyan", "words": "", "event": "dim", "trouble": "bold red"}
 STATES = {"starts": "dim", "ready": "green", "killed": "bold red"}
 SIDE_BY_SIDE = 3
-"""Subtasks that are shown, the newest."""
+"""How many of the newest subtasks are shown."""
 ASKED = 4
-"""Lines of a subtask's own text."""
+"""The most lines for the text of a subtask."""
 SAID = 3
-"""Lines of the planner's words that are shown, the newest."""
+"""How many of the planner's newest lines are shown."""
 OTHER_LINES = 13
-"""Of the picture, beside the subtasks and their answers."""
+"""The lines that the view needs in addition to the subtasks and their answers."""
 
 
 class TeamLiveView:
-    """The state of a run, drawn anew each time that it is shown.
+    """Renders the current state of a run on every refresh.
 
     Args:
         story: the run.
-        person: may be asked something.
+        person: provides the current approval question.
     """
 
     def __init__(self, story: TeamHistory, person: ApprovalPrompt) -> None:
@@ -99,7 +99,7 @@ class Transcript:
 
 
 def _text(words: str, style: str = "") -> Text:
-    """Text that a model may have written."""
+    """Return a model's output as text without control characters."""
     return Text(printable_lines(words), style)
 
 
@@ -112,7 +112,7 @@ def _tail(console: Console, lane: SubtaskHistory, width: int, height: int) -> Te
 
 
 def show_result(console: Console, story: TeamHistory, elapsed_s: float) -> None:
-    """Prints who has done what."""
+    """Print which worker has answered which subtask."""
     table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False, header_style="dim")
     for column in ("", "answered", "killed", "tokens"):
         table.add_column(column, justify="right" if column == "tokens" else "left")

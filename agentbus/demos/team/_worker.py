@@ -1,6 +1,6 @@
-"""One worker in a process of its own: ``python -m agentbus.demos.team._worker NAME ...``, started by `performance`.
+"""Run one worker in a child process: ``python -m agentbus.demos.team._worker NAME ...``.
 
-But for `ParentPipe` and the power cut, this is what a program on each of your machines looks like.
+Apart from `ParentPipe` and `CrashingModel`, this is the program that you would run on each of your machines.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from ._approval_prompt import desk_of
 
 
 class CrashingModel(Model):
-    """A model whose process is killed after some parts of its answers.
+    """A model that kills its own process in the middle of an answer.
 
     Attributes:
-        left: how many; below 0: it is not killed.
+        left: how many more chunks are sent before the kill; negative for no kill.
     """
 
     left = -1
@@ -58,14 +58,14 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
 
 
 def main() -> None:
-    """Runs the worker that the arguments say."""
+    """Parse the arguments, and run the worker."""
     parser = argparse.ArgumentParser(prog="python -m agentbus.demos.team._worker", description=__doc__)
     parser.add_argument("name")
-    parser.add_argument("--skill", required=True, help="the kind of subtasks that it does for less")
-    parser.add_argument("--cents", type=int, required=True, help="its price for those")
+    parser.add_argument("--skill", required=True, help="kind of subtask for which the worker bids less")
+    parser.add_argument("--cents", type=int, required=True, help="price in cents for that kind")
     parser.add_argument("--approver", required=True, help="the public key of the person who approves")
     parser.add_argument("--model", required=True, help="the model's name")
-    parser.add_argument("--model-url", help="its server; by default OPENAI_BASE_URL")
+    parser.add_argument("--model-url", help="URL of the model server (default: $OPENAI_BASE_URL)")
     parser.add_argument("--url", required=True)
     parser.add_argument("--realm", required=True)
     parser.add_argument(

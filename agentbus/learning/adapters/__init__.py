@@ -1,8 +1,8 @@
-"""Models of scikit-learn and torch as learners. Importing it imports neither library.
+"""Adapters that turn scikit-learn and PyTorch models into learners. Importing this package imports neither library.
 
-* learners: `SklearnLearner`, `TorchLearner`
-* a model's weights, for `Federation` and for learners of your own: `get_weights`, `set_weights`
-* a model of scikit-learn that has weights before it has seen data: `prepared`
+* `SklearnLearner` and `TorchLearner` are the learners.
+* `get_weights` and `set_weights` read and write a model's weights, for `Federation` and for your own learners.
+* `prepared` gives a scikit-learn model weights before it has seen data.
 """
 
 from __future__ import annotations

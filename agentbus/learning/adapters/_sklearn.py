@@ -31,16 +31,18 @@ class SklearnLearner(Learner):
     An epoch is one call of `partial_fit`. For a `LogisticRegression` it is 20 iterations of L-BFGS, up to `max_iter` in
     a round. A proximal term of the weight ``plan["mu"]``, or 0.1, keeps those iterations near the round's weights.
 
-    Its metrics are the accuracy of a classifier, or the mean squared error of a regressor as ``loss``. What else the
-    model remembers stays with the learner, such as the number of steps. Raises `ConfigurationError` for a model whose
+    Its metrics are the accuracy of a classifier, or the mean squared error of a regressor as ``loss``. The model's
+    other state, such as the number of steps, stays with the learner.
+
+    Raises `ConfigurationError` for a model whose
     weights can't be averaged, and for labels that `classes` lacks.
 
     Args:
         model: a LogisticRegression, SGDClassifier, SGDRegressor, Perceptron, MLPClassifier or MLPRegressor. Only its
             settings are used.
         x: the data, a row for each example.
-        y: their labels or numbers.
-        classes: for a classifier: all labels, also those that only other learners have.
+        y: the label or target value of each example.
+        classes: for a classifier, all labels, including those that only other learners have.
         test: other data and labels for the evaluation; by default `x` and `y`.
         federation: the name of the training.
     """
@@ -67,7 +69,7 @@ class SklearnLearner(Learner):
         return read(self.model)
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """Trains these weights on the learner's data."""
+        """Train these weights on the learner's data."""
         write(self.model, weights)
         if hasattr(self.model, "partial_fit"):
             for _ in range(plan.get("epochs", 1)):
@@ -79,7 +81,7 @@ class SklearnLearner(Learner):
         return Update(read(self.model), samples=len(self._y), metrics=self._measured(self._x, self._y))
 
     def evaluate(self, weights: Weights, plan: Plan) -> Mapping[str, float]:
-        """How good these weights are on the learner's data."""
+        """Return the metrics of these weights on the learner's test data."""
         write(self.model, weights)
         return self._measured(*self._test)
 
@@ -91,27 +93,27 @@ class SklearnLearner(Learner):
 
 
 def prepared(model: Any, features: int, classes: Classes | None = None, outputs: int = 1) -> Any:
-    """A model of scikit-learn that has weights before it has seen data: zeros in linear models, else random ones.
+    """Return a scikit-learn model with initial weights: zeros for a linear model, and random weights otherwise.
 
     Raises `ConfigurationError` for a model whose weights can't be averaged.
 
     Args:
-        model: one that `SklearnLearner` takes. Only its settings are used.
-        features: the columns of the data.
-        classes: for a classifier: all labels.
-        outputs: for a regressor: how many numbers it predicts for a row.
+        model: a model that `SklearnLearner` accepts. Only its settings are used.
+        features: the number of columns in the data.
+        classes: for a classifier, all labels.
+        outputs: for a regressor, how many numbers it predicts for each row.
     """
     y: Any = np.zeros((1, outputs) if outputs > 1 else 1) if classes is None else np.asarray(classes)[:1]
     return _begun(model, np.zeros((1, features)), y, classes)
 
 
 def read(model: Any) -> list[Array]:
-    """A copy of the model's weights. Raises `ConfigurationError` if it has none that can be averaged."""
+    """Copy the model's weights. Raises `ConfigurationError` if it has none that can be averaged."""
     return NamedWeights({name: part.copy() for name, part in _parts(model).items()})
 
 
 def write(model: Any, weights: Weights) -> None:
-    """Gives the model these weights. Raises `ConfigurationError` for other shapes."""
+    """Load these weights into the model. Raises `ConfigurationError` if the shapes differ."""
     named = _parts(model)
     try:
         parts, weights = list(named.values()), arrange(weights, list(named))
@@ -125,7 +127,7 @@ def write(model: Any, weights: Weights) -> None:
 
 
 def _begun(model: Any, x: Any, y: Any, classes: Classes | None) -> Any:
-    """A new model with the same settings. It has weights for data like this example."""
+    """Return a new model with the same settings, and with weights that fit data like this example."""
     _check(model)
     incremental = hasattr(model, "partial_fit")
     if classes is None and (not incremental or "classes" in signature(model.partial_fit).parameters):
@@ -164,5 +166,5 @@ def _check(model: Any) -> None:
 
 
 def _rows(x: Any) -> Any:
-    """Sparse data by rows, all other data as an array."""
+    """Convert sparse data to CSR format, and other data to an array."""
     return x.tocsr() if hasattr(x, "tocsr") else np.asarray(x)

@@ -1,4 +1,4 @@
-"""Learning among equals: each learner sends its model to its neighbours, and takes the mean. See `service.Gossip`."""
+"""Gossip learning without a coordinator: each learner averages its model with its neighbours' models. See `Gossip`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages between learners without a coordinator: values to protobuf and back. Received bytes are not trusted."""
+"""Convert the messages of gossip learning to protobuf and back. Received bytes are not trusted."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ __all__ = [
 ]
 
 MOST_MASS = 1e6
-"""More than all learners together can have."""
+"""An upper bound for a valid mass, above the total mass of all learners."""
 
 
 def run_id(federation: str, rounds: int, forms: Forms) -> int:
-    """The same number for all learners that can learn together."""
+    """Return a number that is equal for all learners that can train together."""
     return short_hash(repr((federation, rounds, [(form.dtype, form.shape) for form in forms])))
 
 
@@ -50,12 +50,12 @@ def short_hash(text: str) -> int:
 
 
 def from_vector(vector: Vector) -> bytes:
-    """The bytes of a vector."""
+    """Encode a vector as little-endian bytes."""
     return vector.astype(vector.dtype.newbyteorder("<"), copy=False).tobytes()
 
 
 def to_vector(data: bytes, like: Vector) -> Vector:
-    """The vector, read-only. Raises `ValueError` unless it has the size of `like`."""
+    """Decode a read-only vector. Raises `ValueError` unless it has the size of `like`."""
     if len(data) != like.nbytes:
         raise ValueError(WRONG_SHAPE)
     return np.frombuffer(data, like.dtype.newbyteorder("<")).astype(like.dtype, copy=False)
@@ -70,7 +70,7 @@ def to_model(data: bytes, like: Vector) -> Vector:
 
 
 def from_share(run: int, share: PushSumShare, origin: ModelOrigin | None = None) -> ModelShare:
-    """The message with a share."""
+    """Encode a share."""
     return ModelShare(run=run, round=share.number, mass=share.mass, model=from_vector(share.model), origin=origin)
 
 

@@ -1,4 +1,4 @@
-"""A learner's own training, in a thread."""
+"""Run a gossip learner's `fit` in a thread, and validate the result."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from .._weights import Array, Vector, Weights, fault
 from ._shared_model import GossipModel, check_size
 
 TRIES = 3
-"""A learner whose `fit` raises so often in a row gives up."""
+"""A learner gives up after its `fit` has raised this many times in a row."""
 
 
 class GossipLearner(Protocol):
-    """What gossip needs of a learner: `agentbus.learning.Learner` has it."""
+    """The part of `agentbus.learning.Learner` that gossip learning uses."""
 
     federation: str
     takes_s: float
@@ -25,13 +25,13 @@ class GossipLearner(Protocol):
 
 
 class TrainingResult(NamedTuple):
-    """The result.
+    """The result of one call of `fit`.
 
     Attributes:
-        model: the new weights; the old ones if the new ones can't be used.
-        fault: why not: ``"wrong shape"``, ``"not finite"`` or ``"refused"``; empty if all is well.
-        metrics: what the learner says of its training.
-        detail: what `fit` has raised.
+        model: the new weights, or the old weights if the new ones cannot be used.
+        fault: why they cannot be used: ``"wrong shape"``, ``"not finite"`` or ``"refused"``; empty on success.
+        metrics: the metrics that `fit` returned.
+        detail: the error that `fit` raised.
     """
 
     model: Vector
@@ -41,12 +41,12 @@ class TrainingResult(NamedTuple):
 
 
 class LocalTrainer:
-    """Has a learner train, and counts its failures.
+    """Calls a learner's `fit`, and counts consecutive failures.
 
     Args:
-        learner: trains.
+        learner: the user's learner.
         like: converts between the model and its vector.
-        plan: what the learner is told.
+        plan: the settings that `fit` receives.
     """
 
     def __init__(self, learner: GossipLearner, like: GossipModel, plan: Mapping[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""Whom a learner sends to, and whom it waits for. Pure."""
+"""Decide which neighbours a learner sends to, and how long it waits for them. No I/O."""
 
 from __future__ import annotations
 
@@ -14,23 +14,24 @@ TICK_S = 0.001
 
 
 class Neighbours:
-    """A learner's neighbours, and how far they are.
+    """Tracks the progress of a learner's neighbours, so that a slow neighbour cannot stall the training.
 
-    The usual time of a round is that after which half of the neighbours have trained. What a neighbour needs beyond it
-    is taken from its credit, and each round adds twice the usual time. One without credit is late: it is not waited for
-    until it has caught up. So a slow neighbour makes the rounds three times as long at most, however slow it is.
+    The usual time of a round is the time after which half of the neighbours have trained. Any extra time that a
+    neighbour needs is taken from its credit, and each round adds twice the usual time to that credit. A neighbour
+    without credit is late, and is not waited for until it has caught up. A slow neighbour therefore makes the rounds at
+    most three times as long.
 
     Args:
         me: the learner's name.
-        graph: who sends to whom.
+        graph: the topology.
 
     Attributes:
-        names: the learners that are there, sorted.
-        connected: whether what each learner knows reaches all others.
-        to: the neighbours that get its shares.
-        all: these, and those whose shares it gets.
-        sources: those whose shares it gets.
-        mass: how much its model counts: see `graphs.masses`.
+        names: the sorted names of the learners that are online.
+        connected: whether every learner's model can reach all other learners.
+        to: the neighbours to which this learner sends shares.
+        all: the union of `to` and `sources`.
+        sources: the neighbours from which this learner receives shares.
+        mass: the weight of this learner's model: see `masses`.
     """
 
     def __init__(self, me: str, graph: Graph) -> None:
@@ -39,7 +40,7 @@ class Neighbours:
         self.names: tuple[str, ...] = ()
         self._newest: dict[str, int] = {}
         self._late: set[str] = set()
-        self._credit_s: dict[str, float] = {}  # of those that do not have all of it
+        self._credit_s: dict[str, float] = {}  # only for neighbours that have used some credit
         self._usual_s: float | None = None  # of this round, as soon as it is known
         self._missing: set[str] = set()
         self.connected = True
@@ -49,14 +50,14 @@ class Neighbours:
         self.mass = 1.0
 
     def meet(self, others: Collection[str]) -> None:
-        """These learners are there, beside this one."""
+        """Update the topology, given the other learners that are online."""
         names = tuple(sorted({*others, self._me}))
         if names == self.names:
             return
         self.names = names
         found = self._graph(names)
         there = frozenset(names)
-        if not isinstance(self._graph, CirculantGraph):  # which is connected, and has no links but these
+        if not isinstance(self._graph, CirculantGraph):  # A circulant graph is always connected and valid.
             found = {name: there.intersection(found.get(name, ())) - {name} for name in names}
             self.connected = is_connected(found)
             self.mass = masses(found)[self._me]
@@ -70,11 +71,11 @@ class Neighbours:
 
     @property
     def timely(self) -> frozenset[str]:
-        """The neighbours that are not late. One that is gets no shares: it would keep the mass to itself."""
+        """The neighbours that are not late. A late neighbour gets no shares, because it would not pass the mass on."""
         return self.all - self._late
 
     def hear(self, name: str, number: int, present: int) -> None:
-        """A learner has trained for round `number`, or is in it; this one is in round `present`."""
+        """Record that a learner has reached round `number`, while this learner is in round `present`."""
         self._newest[name] = max(number, self._newest.get(name, 0))
         if number >= present - 1:
             self._late.discard(name)
@@ -84,21 +85,21 @@ class Neighbours:
         self._newest.pop(name, None)
 
     def ahead(self, number: int) -> list[str]:
-        """The learners that have trained for later rounds than `number`, the newest first."""
+        """Return the learners that have trained for a later round than `number`, the most advanced first."""
         newest = sorted(((round_, name) for name, round_ in self._newest.items()), reverse=True)
         return [name for round_, name in newest if round_ > number]
 
     def give_up(self, present: int, there: Collection[str], now_s: float, patience_s: float) -> float | None:
-        """Finds out who is late.
+        """Mark the neighbours whose time has run out as late.
 
         Args:
-            present: the round.
+            present: the current round.
             there: the learners that are alive.
             now_s: seconds since this learner began the round.
-            patience_s: seconds since then after which nobody is waited for.
+            patience_s: the longest wait for any neighbour, in seconds since the start of the round.
 
         Returns:
-            After how many seconds more there is something to find out; None if nobody is waited for.
+            The seconds until the next neighbour becomes late, or None if no neighbour is awaited.
         """
         asked = self.timely.intersection(there)
         missing = {name for name in asked if self._newest.get(name, 0) < present}
@@ -119,7 +120,7 @@ class Neighbours:
         return left_s
 
     def end(self, patience_s: float) -> None:
-        """The round is over."""
+        """End the round, and refill the neighbours' credit."""
         for name, credit_s in list(self._credit_s.items()):
             self._credit_s[name] = min(patience_s, credit_s + CREDIT * (self._usual_s or 0.0))
         self._usual_s = None

@@ -1,4 +1,9 @@
-"""Finds the learners of one run among the agents that are alive."""
+"""Find the peers of one gossip run among the live agents, and keep other experiments out.
+
+A late peer takes over the model of the others, so a new experiment must not join peers that are left from an old one. A
+run is therefore identified by the plans with which it started. Peers that start together may have different plans, such
+as fewer epochs on a slow machine, but a later peer needs one of those plans.
+"""
 
 from __future__ import annotations
 
@@ -94,32 +99,32 @@ def _plain(value: Any) -> object:
 
 
 ASK_S = 1.0
-"""Seconds that a learner has to say what it learns. It is asked again later."""
+"""The timeout for a peer's introduction, in seconds. A peer that misses it is asked again later."""
 QUIET_S = 1.0
-"""Learning begins when no learner has joined for so many seconds."""
+"""Training starts when no learner has joined for this many seconds."""
 LOOK_S = 0.1
 LOOK_EACH_S = 0.01
-"""Seconds between two looks at the agents that are alive, for each of them."""
+"""The interval between two scans of the live agents, in seconds per agent."""
 WARN_S = 10.0
-"""Seconds after which the log says that learners are missing."""
+"""Seconds after which a warning about missing learners is logged."""
 WAIT_S = 600.0
-"""Seconds after which they are not waited for any longer."""
+"""Seconds after which the wait for missing learners fails."""
 QUERY = full_name(LearnerStateQuery)
 
 
 class PeerDiscovery:
-    """The learners of a run, as far as this one knows.
+    """Tracks the other learners of a run.
 
     Args:
-        federation: its name.
-        run: see `codec.run_id`.
+        federation: the name of the federation.
+        run: the result of `run_id`.
         identity: separates experiments that have the same run id.
 
     Attributes:
-        names: the other learners that are there.
-        seen: these, and those that were there before.
-        changed_s: when the last one was met, by the event loop's time.
-        begun: whether one of them, or this one, has begun.
+        names: the other learners that are online.
+        seen: all other learners that have ever been online.
+        changed_s: when the last new learner was found, on the event loop's clock.
+        begun: whether this learner or any of its peers has started to train.
     """
 
     def __init__(self, federation: str, run: int, identity: ExperimentIdentity) -> None:
@@ -143,10 +148,9 @@ class PeerDiscovery:
         return dict(self._identities)
 
     async def look(self, number: int, ctx: Context) -> dict[str, int]:
-        """Asks those that it does not know yet, and tells them that `number` rounds are over here.
+        """Exchange introductions with unknown peers, and report that this learner has completed `number` rounds.
 
-        Returns:
-            How many rounds the learners among them have behind them.
+        Returns the number of completed rounds for each new peer of this run.
         """
         if ctx.now() < self._look_s:
             return {}
@@ -181,11 +185,11 @@ class PeerDiscovery:
         return rounds
 
     async def gather(self, enough: int, ctx: Context) -> None:
-        """Waits until so many learners have come, this one included, and no more do; or until one has begun.
+        """Wait until `enough` learners, including this one, have joined and no more arrive, or until a peer trains.
 
         Raises:
-            TooFewReplies: they have not come within ten minutes.
-            ConfigurationError: they have not come within ten seconds, and another experiment uses the name.
+            TooFewReplies: too few learners have joined within ten minutes.
+            ConfigurationError: too few learners have joined within ten seconds, and another experiment uses the name.
         """
         since_s, warned = ctx.now(), False
         while not (self.begun and self.names):
@@ -211,7 +215,7 @@ class PeerDiscovery:
             await asyncio.sleep(LOOK_S)
 
     def met(self, query: LearnerStateQuery, ctx: Context) -> bool:
-        """Another learner has asked. Returns whether it learns in this run."""
+        """Handle the query of another learner, and return whether that learner belongs to this run."""
         peer = ctx.sender, ctx.sender_epoch
         if query.run != self._run:
             return False

@@ -1,16 +1,16 @@
-"""Push-sum: how learners without a coordinator find the mean of their models. Pure.
+"""Push-sum, by which learners without a coordinator compute the mean of their models. No I/O.
 
 A model travels with a mass. In each round a learner trains, divides its mass among itself and its neighbours, and
-takes the mean of the models that it has then, by their masses (Kempe et al. 2003; for training, Assran et al. 2019).
-Where all have the same number of links in and out, each mass is 1, and this is D-PSGD (Lian et al. 2017). Elsewhere
-the masses make up for those who hear little, so all learners count the same.
+averages the models that it then has, weighted by their masses (Kempe et al. 2003; for training, Assran et al. 2019). If
+all learners have the same number of incoming and outgoing links, each mass is 1, and the method is D-PSGD (Lian et al.
+2017). In other graphs the masses compensate learners that receive little, so that all learners count equally.
 
-What differs from the papers, because learners come, go and are late:
+Because learners join, leave and are late, this module differs from the papers in two ways:
 
-* A share that is late by `k` rounds is added with ``1 / (1 + k)`` of its mass, and so is the training of a learner that
-  was overtaken (Xie et al. 2019).
-* A learner's mass is not the sum of what it was sent, but follows from the graph: see `graphs.masses`. What was sent to
-  a dead one would be missing for ever, and all later updates would count too much.
+* A share that is `k` rounds late is added with ``1 / (1 + k)`` of its mass. So is the training of a learner that was
+  overtaken (Xie et al. 2019).
+* A learner's mass is computed from the graph (see `masses`) instead of summed from the received shares. Otherwise mass
+  that was sent to a dead learner would be lost for good, and all later updates would count too much.
 """
 
 from __future__ import annotations
@@ -25,17 +25,16 @@ from .._weights import Vector
 Extrapolate: TypeAlias = Callable[[Vector, Vector], Vector]
 
 LEAST_MASS = 0.1
-"""A lower mass counts as this one. It limits the change of a learner that hears next to nothing, which is divided by
-its mass."""
+"""The lower bound for a mass. A learner's change is divided by its mass, so this bounds the change."""
 
 
 class PushSumShare(NamedTuple):
-    """What a learner sends to a neighbour.
+    """The model and mass that a learner sends to a neighbour.
 
     Attributes:
-        number: the round that it has trained for, from 1.
-        mass: how much the model counts.
-        model: its weights after the training.
+        number: the round that the sender has trained for, from 1.
+        mass: the weight of the model in the mean.
+        model: the sender's weights after training.
     """
 
     number: int
@@ -48,8 +47,8 @@ class Mean(NamedTuple):
 
     Attributes:
         model: the weights.
-        counted: whose shares are in it.
-        not_finite: whose are not, because they have a NaN or an infinity.
+        counted: the senders whose shares are included.
+        not_finite: the senders whose shares were left out because they contain a NaN or an infinity.
     """
 
     model: Vector
@@ -58,7 +57,7 @@ class Mean(NamedTuple):
 
 
 def mean(own: PushSumShare, shares: Mapping[str, PushSumShare]) -> Mean:
-    """The mean of a learner's own model and of others', by their masses. Takes long for large models."""
+    """Average a learner's own model with the received shares, weighted by mass. This is slow for large models."""
     finite = {name: share for name, share in sorted(shares.items()) if bool(np.isfinite(share.model).all())}
     masses = [share.mass / (1 + max(0, own.number - share.number)) for share in finite.values()]
     total = own.mass + sum(masses)
@@ -69,14 +68,14 @@ def mean(own: PushSumShare, shares: Mapping[str, PushSumShare]) -> Mean:
 
 
 class PushSumState:
-    """One learner's model, and the shares that it has been sent. Each share counts once.
+    """One learner's model, and the shares that it has received. Each share counts only once.
 
     Args:
         start: the first model.
 
     Attributes:
-        number: how many rounds are over.
-        model: the model after them. It is never changed, but replaced.
+        number: the number of completed rounds.
+        model: the model after those rounds. It is replaced, and never changed in place.
     """
 
     def __init__(self, start: Vector) -> None:
@@ -88,16 +87,21 @@ class PushSumState:
         self._joined = 0  # shares of earlier rounds are in the model that was taken over
 
     def divide(self, trained: Vector, receivers: int, mass: float, extrapolate: Extrapolate = np.add) -> PushSumShare:
-        """Takes the result of the training, and this learner's mass. Returns the share that each of the receivers gets,
-        and this learner keeps. `extrapolate` adds the extra change that makes up for a mass other than 1."""
+        """Return the share that each receiver gets, and that this learner keeps, from its trained model and its mass.
+
+        `extrapolate` adds the extra change that compensates for a mass other than 1.
+        """
         gain = 1.0 / max(LEAST_MASS, mass) - 1.0
         if abs(gain) > 1e-9:
             trained = extrapolate(trained, (trained - self.model) * trained.dtype.type(gain))
         return PushSumShare(self.number + 1, mass / (receivers + 1), trained)
 
     def take(self, sender: str, share: PushSumShare) -> bool:
-        """Keeps a share until the mean is taken. Returns False for one that has come before, is in the model already,
-        or is two rounds ahead: this learner is behind then."""
+        """Store a share until the mean is computed.
+
+        Return False for a duplicate, for a share that the model already includes, and for a share that is two rounds
+        ahead, which means that this learner has fallen behind.
+        """
         slot = self._early if share.number > self.number + 1 else self._due
         last = slot[sender].number if sender in slot else max(self._joined, self._counted.get(sender, 0))
         if not last < share.number <= self.number + 2:
@@ -106,20 +110,20 @@ class PushSumState:
         return True
 
     def collect(self) -> Mapping[str, PushSumShare]:
-        """Hands over the shares for this round, for `mean`."""
+        """Remove and return the shares of this round, as input for `mean`."""
         due, self._due = self._due, {}
         self._counted.update((sender, share.number) for sender, share in due.items())
         return due
 
     def end(self, mixed: Mean) -> None:
-        """Ends the round."""
+        """End the round with the averaged model."""
         self.number += 1
         self.model = mixed.model
         self._due |= self._early
         self._early = {}
 
     def join(self, number: int, model: Vector) -> None:
-        """Goes on with a neighbour's model, which has so many rounds behind it."""
+        """Continue with a neighbour's model, which has completed `number` rounds."""
         shares = [*self._due.items(), *self._early.items()]
         self.number = self._joined = number
         self.model = model

@@ -1,4 +1,4 @@
-"""The rounds of one learner: it trains, sends its share, waits for those of its neighbours, and takes the mean."""
+"""The rounds of one gossip learner: train, send a share, wait for the neighbours' shares, and average."""
 
 from __future__ import annotations
 
@@ -35,20 +35,23 @@ from ._topologies import Graph
 
 
 class ShareSender:
-    """What is on its way: one message for each neighbour at most."""
+    """Sends shares to several neighbours at once, so that one stalled neighbour does not delay the others.
+
+    At most one message is in flight to each neighbour.
+    """
 
     def __init__(self) -> None:
         self._sending: dict[str, asyncio.Task[None]] = {}
 
     async def free(self, names: Collection[str], patience_s: float) -> frozenset[str]:
-        """Waits until these neighbours have what was sent to them. Returns those that have after `patience_s`."""
+        """Wait up to `patience_s` for the messages to these neighbours, and return those that have none in flight."""
         open_ = [self._sending[name] for name in names if name in self._sending]
         if open_:
             await asyncio.wait(open_, timeout=patience_s)
         return frozenset(name for name in names if name not in self._sending)
 
     def send(self, message: ModelShare, to: Collection[str], ctx: Context) -> None:
-        """Begins to send a message. Those that still have not got the one before are left out."""
+        """Start to send a message. Neighbours whose previous message is still in flight are skipped."""
         for name in sorted(to):
             if name not in self._sending:
                 task = asyncio.get_running_loop().create_task(self._send(message, name, ctx), name=f"share for {name}")
@@ -63,7 +66,7 @@ class ShareSender:
             del self._sending[name]
 
     async def close(self) -> None:
-        """Drops what has not gone yet."""
+        """Cancel the messages that are still in flight."""
         open_ = list(self._sending.values())
         for task in open_:
             task.cancel()
@@ -72,18 +75,20 @@ class ShareSender:
 
 
 PATIENCE_S = 1.0
-"""Seconds for which a learner waits for its neighbours in a round, at most. Twice the time of its own training is
-added, and a second for each MiB of the model."""
+"""The longest wait for the neighbours in a round, in seconds.
+
+Twice the learner's own training time is added, and a second for each MiB of the model.
+"""
 FETCH_S = 5.0
-"""Seconds that a neighbour's model may take. A second is added for each MiB of the model."""
+"""The timeout for fetching a neighbour's model, in seconds. A second is added for each MiB of the model."""
 LOOK_S = 0.1
-"""Seconds after which a waiting learner looks again who is there."""
+"""The interval at which a waiting learner checks which peers are online, in seconds."""
 KEPT = 1_000
-"""Rounds that are remembered."""
+"""How many results of rounds are kept."""
 
 
 class GossipSettings(NamedTuple):
-    """What a learner is to do: see the arguments of `Gossip`."""
+    """The validated arguments of `Gossip`."""
 
     learner: GossipLearner
     start: list[Array]
@@ -97,17 +102,17 @@ class GossipSettings(NamedTuple):
 
 
 class RoundLoop:
-    """One learner's rounds.
+    """Runs the rounds of one learner, and handles the messages of its peers.
 
     Args:
-        task: what it does.
-        me: its name.
+        task: the settings.
+        me: the learner's name.
 
     Attributes:
         final: the model after the last round.
-        error: why it gave up.
-        done: the last rounds.
-        news: set, and replaced by another event, when one of these has changed.
+        error: the error that has ended the training.
+        done: the results of the latest rounds.
+        news: is set, and replaced by a new event, whenever `final`, `error` or `done` changes.
         meeting: the other learners.
     """
 
@@ -132,12 +137,12 @@ class RoundLoop:
 
     @property
     def number(self) -> int:
-        """How many rounds are over."""
+        """The number of completed rounds."""
         return self._mixing.number if self.final is None else self._task.rounds
 
     @property
     def model(self) -> Vector:
-        """The shared weights after them."""
+        """The current vector of shared weights."""
         return self._shared.current(self._mixing.model if self.final is None else self.final)
 
     @property
@@ -147,18 +152,18 @@ class RoundLoop:
 
     @property
     def over(self) -> bool:
-        """Whether there is nothing more to learn."""
+        """Whether the training has finished or failed."""
         return self.final is not None or self.error is not None
 
-    # -- what others say and ask ---------------------------------------------------------------------------------------
+    # -- messages from peers -------------------------------------------------------------------------------------------
 
     async def look_around(self, ctx: Context) -> None:
-        """Finds out which learners are there."""
+        """Update the list of peers and their progress."""
         for name, number in (await self.meeting.look(self.number, ctx)).items():
             self._near.hear(name, number, self.number + 1)
 
     def state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
-        """How far this learner is, and its model for those that have fewer rounds behind them."""
+        """Report this learner's progress, and send its model to a peer that has completed fewer rounds."""
         if query.HasField("chunk"):
             return LearnerState(
                 chunk=_frozen_arrays.chunk(self._shared, query.chunk) if query.run == self._run else b""
@@ -178,7 +183,7 @@ class RoundLoop:
         )
 
     def hear(self, message: ModelShare, ctx: Context) -> None:
-        """Takes what another learner has trained."""
+        """Process a share from another learner."""
         if message.run != self._run or not 0 < message.round <= self._task.rounds:
             self._refuse(ctx.sender, REFUSED, ctx)
             return
@@ -214,12 +219,12 @@ class RoundLoop:
         self._refused[sender] = REFUSED if why == OTHER_FROZEN else why
         if sender not in self._warned:
             self._warned.add(sender)
-            ctx.log.warning("a model was left out; the next ones will be without a word", learner=sender, why=why)
+            ctx.log.warning("a model was left out; this is logged once for each learner", learner=sender, why=why)
 
     # -- rounds --------------------------------------------------------------------------------------------------------
 
     async def run(self, ctx: Context) -> None:
-        """Learns until there is nothing more to learn."""
+        """Run rounds until the training has finished or failed."""
         try:
             if not self.over:
                 await self.meeting.gather(self._task.enough, ctx)
@@ -229,29 +234,29 @@ class RoundLoop:
                 await self._round(ctx)
         except AgentBusError as error:
             self.error = error
-        except Exception as error:  # of a graph that the user wrote, say
+        except Exception as error:  # For example, a user's own graph has raised.
             ctx.log.error("learning has failed", why=said(error), exc_info=error)
             self.error = AgentStopped(f"learning has failed: {type(error).__name__}: {said(error)}")
             self.error.__cause__ = error
         self._tell()
-        if self.final is not None:  # those that are late may find nobody when they look up
+        if self.final is not None:  # Late neighbours may find no peer left to fetch the final model from.
             model = from_vector(self.model)
             last = ModelShare(run=self._run, round=self._task.rounds, model=model, last=True, origin=self._origin())
             self._outbox.send(last, self._near.all - self._near.timely, ctx)
 
     async def close(self) -> None:
-        """The learner's node stops."""
+        """Stop sending, because the learner's node is stopping."""
         await self._outbox.close()
 
     async def _round(self, ctx: Context) -> None:
         mixing, near, shared = self._mixing, self._near, self._shared
-        if not ctx.transport.connected:  # else it would learn alone until the broker is back
+        if not ctx.transport.connected:  # Otherwise the learner would train alone until the broker is back.
             await asyncio.sleep(LOOK_S)
             return
         near.meet(self.meeting.names)
         if not near.connected and self._me not in self._warned:
             self._warned.add(self._me)
-            ctx.log.warning("the graph is not connected: some learners never hear of others", learners=near.names)
+            ctx.log.warning("the graph is not connected: some models cannot reach all learners", learners=near.names)
         if ahead := near.ahead(mixing.number + bool(mixing.number)):
             await self._catch_up(ahead, ctx)
         before, number, began_s = mixing.model, mixing.number, ctx.now()
@@ -278,7 +283,10 @@ class RoundLoop:
             self._end(mixing.model)
 
     async def _catch_up(self, ahead: Sequence[str], ctx: Context) -> bool:
-        """Goes on with the newest model of a learner that is ahead. Returns False if none of them gives one."""
+        """Continue with the newest model of a learner that is ahead.
+
+        Return False if no such learner sends its model.
+        """
         timeout_s = FETCH_S + self._shared.like.nbytes / SLOWEST
         for name in ahead[:3]:
             query = LearnerStateQuery(run=self._run, model=True, round=self.number)
@@ -298,7 +306,7 @@ class RoundLoop:
         return False
 
     async def _share(self, model: Vector, patience_s: float, ctx: Context) -> PushSumShare:
-        """Sends the neighbours their shares; returns this learner's own."""
+        """Send shares to the neighbours, and return this learner's own share."""
         mixing, near = self._mixing, self._near
         timely = await self._outbox.free(near.timely, patience_s)
         receivers = near.to & timely
@@ -320,7 +328,7 @@ class RoundLoop:
                 async with asyncio.timeout(min(left_s, LOOK_S)):
                     await self._heard.wait()
 
-    # -- what is told --------------------------------------------------------------------------------------------------
+    # -- results -------------------------------------------------------------------------------------------------------
 
     def _note(self, trained: TrainingResult, counted: Sequence[str]) -> None:
         there, silent = self.meeting.names, self._near.sources - set(counted)

@@ -1,4 +1,4 @@
-"""The agent `Gossip`: one on each machine that learns."""
+"""`Gossip`, the agent that each machine hosts for federated learning without a coordinator."""
 
 from __future__ import annotations
 
@@ -25,26 +25,26 @@ from ._topologies import Graph, exponential
 
 
 class Gossip(Agent):
-    """Trains one model among learners that send it to one another, without a coordinator.
+    """Trains one model among learners that exchange it directly, without a coordinator.
 
-    Each machine hosts one, beside `agentbus.membership.Membership`, and learns from its own data. In each round it
-    trains, sends the result to its neighbours, and takes the mean of theirs and its own. All learners count the same,
-    whatever their number of examples. One that comes late, was restarted or overtaken goes on with the newest model of
-    another. When it has finished, it still gives its model to others, until its node stops.
+    Each machine hosts one `Gossip` agent next to `agentbus.membership.Membership`, and trains on its own data. In each
+    round the agent trains, sends the result to its neighbours, and averages their models with its own. All learners
+    count equally, whatever their number of examples. A learner that joins late, restarts or is overtaken continues with
+    a peer's newest model. After the last round the agent still serves its model to peers, until its node stops.
 
     Args:
-        learner: trains the model, by its `fit`.
+        learner: the learner whose `fit` trains the model.
         start: the first weights: a list of numpy arrays, the same on each machine. Frozen arrays do not travel, and
             the other arrays may have up to 64 MiB.
-        graph: who sends to whom: `exponential()` unless given, or `ring()`, `complete()`, `links(...)`.
-        rounds: how many; the same on each machine.
-        name: the name of the training; the learner's `federation` unless given.
-        enough: how many learners must have come before it begins, this one included.
-        plan: what `fit` is told, as ``plan["epochs"]``, which is 1 unless given. A learner can join a run that has
+        graph: the topology: `exponential()` (the default), `ring()`, `complete()` or `links(...)`.
+        rounds: the number of rounds, which must be the same on each machine.
+        name: the name of the training. The default is the learner's `federation`.
+        enough: how many learners, including this one, must have joined before training starts.
+        plan: settings for `fit`, such as ``plan["epochs"]``, whose default is 1. A learner can join a run that has
             started only with one of the plans with which the run started.
 
     Raises:
-        ConfigurationError: an argument can't work, or the learner `requires` privacy.
+        ConfigurationError: an argument is invalid, or the learner `requires` privacy.
     """
 
     named_after_node: ClassVar[bool] = True
@@ -88,30 +88,32 @@ class Gossip(Agent):
 
     @property
     def weights(self) -> list[Array]:
-        """The present weights: those of the last round, or of the start."""
+        """The current weights: the result of the last round, or the initial weights."""
         now = self._now()
         if now._course is None:
             return now._task.layout.label(each.copy() for each in now._task.start)
         return now._course.weights
 
     async def finished(self) -> list[Array]:
-        """Waits for the last round; returns the weights. May be called before the node starts.
+        """Wait for the last round, and return the weights. You may call this before the node starts.
 
         Raises:
-            Closed: the node was stopped before; `weights` has what was learned.
+            Closed: the node was stopped first. `weights` holds the model trained so far.
             TooFewReplies: not `enough` learners came within ten minutes.
             ConfigurationError: not `enough` learners came within ten seconds, and another experiment uses the name.
-            AgentStopped: learning has failed, `fit` several times in a row say; the last failure is the cause.
+            AgentStopped: training has failed, for example because `fit` raised several times in a row. The last failure
+                is the cause.
         """
         async for _ in self.progress():
             pass
         return self.weights
 
     async def progress(self) -> AsyncGenerator[Done]:
-        """Each round when it is over here, from the first; after more than 1,000, from the oldest that is still known.
+        """Yield the result of each round as this learner completes it, starting with the first round.
 
-        `Done.counted` has the learners whose models are in the new one, `Done.metrics` the numbers of this learner's
-        own training. Ends after the last round, and raises what `finished` does.
+        Only the last 1,000 rounds are kept. `Done.counted` lists the learners whose models are in the new model, and
+        `Done.metrics` has the metrics of this learner's own training. The iteration ends after the last round, and
+        raises the same errors as `finished`.
         """
         last, hosted = 0, False
         while True:
@@ -138,12 +140,12 @@ class Gossip(Agent):
 
     @on_start
     async def begin(self, ctx: Context) -> None:
-        """Begins with the first weights."""
+        """Start from the initial weights."""
         self._course = RoundLoop(self._task, ctx.me)
 
     @lifespan
     async def learn(self, ctx: Context) -> None:
-        """Learns, and then stays to give its model to others."""
+        """Run the rounds, and then stay online to serve the model to peers."""
         course = self._running()
         try:
             await course.run(ctx)
@@ -153,21 +155,21 @@ class Gossip(Agent):
 
     @every(0.25, immediately=True)
     async def look_around(self, ctx: Context) -> None:
-        """Finds out which learners are there."""
+        """Update the list of peers."""
         await self._running().look_around(ctx)
 
     @on(ModelShare, mailbox_bytes=1 << 30)
     async def hear(self, message: ModelShare, ctx: Context) -> None:
-        """Takes what another learner has trained."""
+        """Process a share from another learner."""
         self._running().hear(message, ctx)
 
     @rpc(LearnerStateQuery, LearnerState)
     async def tell_state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
-        """Says how far this learner is, and gives its model to those that are behind."""
+        """Report this learner's progress, and send its model to a peer that is behind."""
         return self._running().state(query, ctx)
 
     def _now(self) -> Gossip:
-        """The instance that runs: a restart elsewhere may have made another one."""
+        """Return the running instance, which a restart may have replaced."""
         now = present(self)
         assert isinstance(now, Gossip)
         return now

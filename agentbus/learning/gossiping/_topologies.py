@@ -1,4 +1,4 @@
-"""Who sends to whom: graphs over the sorted names of the learners. Pure."""
+"""The topologies of gossip learning: graphs over the sorted names of the learners. No I/O."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ import numpy as np
 from ...errors import ConfigurationError
 
 Links: TypeAlias = Mapping[str, Collection[str]]
-"""The learners that each one sends to, by name."""
+"""The learners that each learner sends to, by name."""
 Graph: TypeAlias = Callable[[Sequence[str]], Links]
-"""Makes the links between learners of the names given, which are sorted."""
+"""A function that returns the links for a sorted list of learner names."""
 
 STEPS = 1_000
-"""Rounds of push-sum after which `masses` takes what it has."""
+"""The most iterations of push-sum that `masses` runs."""
 
 
 @dataclass(frozen=True, slots=True)
 class CirculantGraph:
-    """A regular graph: all learners stand in a circle, and each is linked with those at the same distances, both ways.
+    """A regular graph in which the learners form a circle, with two-way links at fixed distances.
 
     Attributes:
         kind: the name of the function that makes it.
-        distances: those for so many learners.
+        distances: returns the distances for a given number of learners.
     """
 
     kind: str
@@ -41,24 +41,27 @@ class CirculantGraph:
 
 
 def ring() -> Graph:
-    """Each learner with the two beside it: the least traffic, and the slowest to agree."""
+    """Link each learner with its two neighbours in a circle. This has the least traffic, and converges slowest."""
     return CirculantGraph("ring", lambda _: (1,))
 
 
 def exponential() -> Graph:
-    """Each learner with those at the distances 1, 2, 4 and so on: `n` learners have about ``2 log2(n)`` neighbours, and
-    news reach all in ``log2(n)`` rounds (Assran et al. 2019, there with one-way links)."""
+    """Link each learner with the learners at the distances 1, 2, 4 and so on in a circle, in both directions.
+
+    With `n` learners, each has about ``2 log2(n)`` neighbours, and an update reaches all learners in ``log2(n)`` rounds
+    (Assran et al. 2019, who use one-way links).
+    """
     return CirculantGraph("exponential", lambda count: [1 << power for power in range((count // 2).bit_length())])
 
 
 def complete() -> Graph:
-    """Each learner with every other one."""
+    """Link each learner with every other learner."""
     return CirculantGraph("complete", range)
 
 
 @dataclass(frozen=True, slots=True)
 class ExplicitGraph:
-    """Links that were written down. Those of learners that are not there are left out."""
+    """A fixed list of links. Links of learners that are offline are left out."""
 
     to: Links
 
@@ -67,11 +70,13 @@ class ExplicitGraph:
 
 
 def links(to: Links) -> Graph:
-    """Your own one-way links: ``links({"a": ["b"], "b": ["c"], "c": ["a"]})``. For links that depend on who is there,
-    write a function from the sorted names to such a dictionary.
+    """Define your own one-way links, such as ``links({"a": ["b"], "b": ["c"], "c": ["a"]})``.
+
+    If the links depend on which learners are online, write a function from the sorted names to such a dictionary
+    instead.
 
     Raises:
-        ConfigurationError: it is no dictionary from names to lists of names.
+        ConfigurationError: `to` is not a dictionary from names to lists of names.
     """
     given = cast("Mapping[Any, Any]", to)
     right = isinstance(given, Mapping) and all(  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -87,7 +92,7 @@ def links(to: Links) -> Graph:
 
 
 def is_connected(to: Links) -> bool:
-    """Whether what each learner knows reaches every other one."""
+    """Return whether every learner can reach every other learner."""
     back: dict[str, list[str]] = {name: [] for name in to}
     for name, others in to.items():
         for other in others:
@@ -96,8 +101,11 @@ def is_connected(to: Links) -> bool:
 
 
 def masses(to: Links) -> dict[str, float]:
-    """What each learner has in the end if all begin with a mass of 1, and in each round divide what they have among
-    themselves and those that they send to. It is 1 for each where all have as many links in as out."""
+    """Return the steady-state mass of each learner in push-sum.
+
+    All learners start with a mass of 1, and in each round divide it among themselves and their receivers. The result is
+    1 for each learner if all have as many incoming as outgoing links.
+    """
     place = {name: at for at, name in enumerate(to)}
     links = [(place[name], place[other]) for name, others in to.items() for other in (name, *others)]
     giver, taker = np.array(links, np.intp).reshape(-1, 2).T

@@ -1,4 +1,6 @@
-"""Sums of updates whose single parts the coordinator does not see. Pure: machines that take and return bytes.
+"""The interface of secure aggregation, in which the coordinator learns only the sum of the updates.
+
+The schemes are state machines that take and return bytes, and do no I/O.
 
 A round of a scheme goes in steps. In each, the coordinator sends bytes to some learners and takes their answers; a
 learner that does not answer has dropped out.
@@ -21,23 +23,23 @@ KINDS = ("masks", "homomorphic")
 
 
 class Scheme(Protocol):
-    """What `Federation(privacy=...)` takes: a value that makes the coordinator's side of each round."""
+    """A secure aggregation scheme, as `Federation(privacy=...)` accepts it."""
 
     @property
     def kind(self) -> str:
-        """The scheme's name, by which a learner makes its own side: one of `KINDS`."""
+        """The name by which a learner creates its own side of the scheme: one of `KINDS`."""
         ...
 
     def server(self, names: Sequence[str], size: int) -> SchemeServer:
-        """The coordinator's side of one round.
+        """Create the coordinator's side of one round.
 
         Args:
-            names: the learners that are asked, each once.
+            names: the distinct names of the learners.
             size: how many weights the model has.
 
         Raises:
             ConfigurationError: the scheme's arguments don't suit this many learners.
-            ValueError: too few learners are there.
+            ValueError: there are too few learners.
         """
         ...
 
@@ -47,7 +49,7 @@ class SchemeServer(Protocol):
 
     @property
     def fits(self) -> bool:
-        """Whether learners need their changes for the messages that `ask` gave last, so train before they answer."""
+        """Whether the learners must train before they can answer the current messages."""
         ...
 
     @property
@@ -57,19 +59,19 @@ class SchemeServer(Protocol):
 
     @property
     def left_out(self) -> Mapping[str, str]:
-        """The other learners, and why, in a few words."""
+        """The other learners, each with a short reason."""
         ...
 
     def ask(self) -> Mapping[str, bytes] | None:
-        """The next step's messages, by learner. None: the sum is there."""
+        """Return the messages of the next step by learner, or None when the sum is complete."""
         ...
 
     def take(self, answers: Mapping[str, bytes]) -> None:
-        """Takes the step's answers, by learner; false ones count as none. Raises `ValueError` if too few are left."""
+        """Process the answers by learner, and ignore invalid ones. Raises `ValueError` if too few learners are left."""
         ...
 
     def total(self) -> tuple[Vector, int]:
-        """The sum of samples * change over the learners that count, and the sum of their samples."""
+        """Return the sum of samples * change over the counted learners, and the sum of their samples."""
         ...
 
 
@@ -77,25 +79,25 @@ class SchemeClient(Protocol):
     """A learner's side of one round."""
 
     def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
-        """The answer to one message.
+        """Return the answer to one message.
 
         Args:
             data: the message.
-            change: the new weights minus those that the round began with. Given in the step that `fits`.
-            samples: how many examples it comes from, given with it.
+            change: the new weights minus the weights at the start of the round. Only the step that `fits` needs it.
+            samples: the number of examples behind `change`.
 
         Raises:
-            ValueError: the message is false, or an answer would reveal what it must not.
+            ValueError: the message is invalid, or an answer would reveal a secret.
         """
         ...
 
 
 def client(kind: str, name: str) -> SchemeClient:
-    """A learner's side of a new round.
+    """Create a learner's side of a new round.
 
     Args:
-        kind: that of the coordinator's `Scheme`.
-        name: the learner's, as in `Scheme.server`.
+        kind: the `kind` of the coordinator's `Scheme`.
+        name: the learner's name, as in `Scheme.server`.
 
     Raises:
         ValueError: there is no such scheme.

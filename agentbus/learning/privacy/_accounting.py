@@ -1,8 +1,8 @@
-"""How much noise tells about one participant: the epsilon and delta of differential privacy.
+"""Privacy accounting: the epsilon of a training, computed from every model that it has released. No I/O.
 
-They bound what anyone can learn: whatever the result, it is at most exp(epsilon) times as likely with a participant as
-without it, but for a probability of delta. Below 1 is strong, above 10 says little. Participants are whole learners for
-`noise`, and single examples for `noisy_gradients`.
+Epsilon and delta bound what an observer can learn. Except with probability delta, any result is at most exp(epsilon)
+times as likely with a participant as without it. An epsilon below 1 is strong, and one above 10 guarantees little. A
+participant is a whole learner for `noise`, and a single example for `noisy_gradients`.
 
 Needs the extra ``privacy``: ``pip install 'agentbus-network[privacy]'``.
 """
@@ -18,22 +18,22 @@ from ..._validation import count, number, shown
 from ...errors import ConfigurationError
 
 ORDERS = (*range(2, 65), *range(68, 129, 4), 160, 192, 256, 512, 1024)
-"""Whole orders of Renyi divergence: there the accountant's sums are finite, and it needs no warnings."""
+"""The orders of Renyi divergence. With integer orders, the accountant's sums are finite and it gives no warnings."""
 PRECISION = 1e-3
 """The relative error of `sigma_for`."""
 
 
 def epsilon(*, sample: float, sigma: float, rounds: int, delta: float) -> float:
-    """The epsilon of one participant, when Gaussian noise is added to the sum of each round.
+    """Return the privacy loss of one participant when Gaussian noise is added to the sum of each round.
 
-    Mironov et al. 2019, "Renyi Differential Privacy of the Sampled Gaussian Mechanism", by Google's dp-accounting. Its
-    first call imports that for some seconds.
+    Google's dp-accounting computes it by Mironov et al. 2019, "Renyi Differential Privacy of the Sampled Gaussian
+    Mechanism". The first call takes a few seconds to import that package.
 
     Args:
         sample: the probability with which each participant is drawn for a round, independently; from 0 to 1.
         sigma: the noise's standard deviation, as a multiple of the most that one participant adds to the sum.
-        rounds: the number of rounds. Count each whose result left the coordinator.
-        delta: the probability that is allowed to miss epsilon: less than 1 / participants.
+        rounds: the number of rounds. Count every round whose result has left the coordinator.
+        delta: the probability with which the bound may fail. Choose less than 1 / participants.
 
     Raises:
         ConfigurationError: an argument is out of its range, or the extra ``privacy`` is missing.
@@ -67,7 +67,10 @@ def total_epsilon(releases: Iterable[tuple[float, float, int]], delta: float) ->
 
 
 def sigma_for(wanted: float, *, sample: float, rounds: int, delta: float) -> float:
-    """The least sigma whose `epsilon` is at most `wanted`, to 0.1 %. The other arguments and errors are the same."""
+    """Return the smallest sigma whose `epsilon` is at most `wanted`, to within 0.1%.
+
+    The other arguments and the errors are those of `epsilon`.
+    """
     wanted = number("sigma_for: epsilon", wanted)
     if not 0 < wanted < inf:
         raise ConfigurationError(f"sigma_for({shown(wanted)}): use an epsilon above 0")

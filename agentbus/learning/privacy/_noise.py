@@ -1,10 +1,10 @@
-"""Differential privacy for learners: the published models reveal little about whether a certain learner took part.
+"""Differential privacy by Gaussian noise, added by the coordinator (`noise`) or by each learner (`noisy_gradients`).
 
 `noise` protects the whole participation of one learner, with all its examples and in all rounds, from everyone who
 receives the models. `epsilon` measures that protection. With few learners the noise drowns what they have learned, and
-`agentbus.learning.privacy._noise` is the better choice because it protects single examples.
+`noisy_gradients` is the better choice because it protects single examples.
 
-The protection has these limits:
+The protection of `noise` has these limits:
 
 * The coordinator sees each update, unless `masks` or `homomorphic` hides the updates.
 * Learners report metrics and evaluations without noise.
@@ -32,7 +32,7 @@ from ._accounting import epsilon
 
 
 def noise(sigma: float = 4.0, clip: float = 1.0, *, seed: int | None = None, learners: int | None = None) -> Noise:
-    """A rule that shortens each learner's change to `clip`, adds the changes up, and adds Gaussian noise to the sum.
+    """Add central differential privacy: clip each learner's change, sum the changes, and add Gaussian noise.
 
     McMahan et al. 2018, "Learning Differentially Private Recurrent Language Models" (DP-FedAvg).
 
@@ -72,7 +72,7 @@ def clip_change(change: Vector, clip: float) -> Vector:
 
 @dataclass(frozen=True, slots=True)
 class Noise:
-    """The rule that `noise` makes.
+    """The aggregation rule that `noise` returns.
 
     Attributes:
         sigma: the noise's standard deviation, as a multiple of `clip`.
@@ -80,7 +80,7 @@ class Noise:
         generator: the source of repeatable noise; None stands for the secure generator.
         learners: see `noise`.
         seed: see `noise`.
-        expected: how many learners a round draws on average; the sum is divided by it. 0: by those that answered.
+        expected: the divisor of the sum: how many learners a round draws on average. 0 means the number that answered.
     """
 
     sigma: float
@@ -92,10 +92,10 @@ class Noise:
 
     single = True
     poisson: ClassVar[bool] = True
-    """Learners must be drawn independently, each with the same probability; a round may so have none."""
+    """Learners must be drawn independently with equal probability, so a round may have no learners."""
 
     def expecting(self, learners: float) -> Noise:
-        """The same rule for a round that draws this many learners on average: their number times `sample`."""
+        """Return this rule for a round that draws this many learners on average: their number times `sample`."""
         return replace(self, expected=learners)
 
     def resumed(self, releases: int) -> Noise:
@@ -113,17 +113,17 @@ class Noise:
         return new
 
     def __call__(self, updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Combined:
-        """The new weights. Each learner counts alike, whatever its samples; without updates there is noise alone."""
+        """Return the new weights. All learners count equally, and without updates the change is only noise."""
         total = np.zeros(at.size)
         for update in updates:
             total += clip_change(np.subtract(update, at, dtype=np.float64), self.clip)
         return Combined(self.expecting(self.expected or max(len(updates), 1)).add_to_sum(total, at))
 
     def epsilon(self, *, rounds: int, sample: float = 1.0, delta: float = 1e-5) -> float:
-        """The epsilon of a learner after this many rounds: see `agentbus.learning.privacy._accounting.epsilon`.
+        """Return a learner's epsilon after this many rounds: see `agentbus.learning.epsilon`.
 
-        Learners that drop out do not change it: one that is not there adds nothing to the sum, one that is adds `clip`
-        at most, and the noise is the same.
+        Dropouts do not change it. An absent learner adds nothing to the sum, a present learner adds at most `clip`, and
+        the noise is the same.
         """
         return epsilon(sample=sample, sigma=self.sigma, rounds=rounds, delta=delta)
 
@@ -131,7 +131,7 @@ class Noise:
 def noisy_gradients(
     gradients: Weights, *, sigma: float, clip: float, batch: float, rng: np.random.Generator | None = None
 ) -> list[Array]:
-    """The mean gradient of a batch: each example's is shortened to `clip`, and Gaussian noise is added to their sum.
+    """Return the mean gradient of a batch, after clipping each example's gradient and adding Gaussian noise.
 
     Abadi et al. 2016, "Deep Learning with Differential Privacy" (DP-SGD).
 
@@ -152,11 +152,11 @@ def noisy_gradients(
         epsilon(sample=batch / len(x), sigma=4.0, rounds=steps * rounds, delta=1e-5)    # per example
 
     Args:
-        gradients: for each array of weights one of its shape with another axis before it, that of the examples. An
-            example's gradient is all that it has in these arrays. There may be no examples.
+        gradients: one array for each array of weights, with an extra first axis for the examples. An example's gradient
+            consists of its entries in all these arrays. The batch may be empty.
         sigma: the noise's standard deviation, as a multiple of `clip`.
         clip: the greatest Euclidean length of an example's gradient.
-        batch: how many examples are drawn on average. The sum is divided by it.
+        batch: how many examples are drawn on average. The sum is divided by this number.
         rng: makes the noise repeatable, for tests. Without it, the noise comes from the operating system's
             cryptographically secure generator.
 
@@ -189,7 +189,10 @@ BLOCK = 1 << 16
 
 
 def normal(deviation: float, shape: tuple[int, ...], rng: np.random.Generator | None) -> NDArray[np.float64]:
-    """Return Gaussian noise with mean 0, from `rng` if one is given and otherwise from the secure generator."""
+    """Return Gaussian noise with mean 0, from `rng` if one is given and otherwise from the secure generator.
+
+    The generators of numpy are predictable: an observer who recovers their state from some noise can subtract the rest.
+    """
     if rng is not None:
         return rng.normal(0.0, deviation, shape)
     found = np.empty(prod(shape))

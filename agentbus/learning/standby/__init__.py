@@ -1,7 +1,6 @@
-"""Has one coordinator of a federation work at a time, and another one go on from its last round.
+"""Coordinator failover: one coordinator of a federation works at a time, and a standby continues from its last round.
 
-* `CoordinatorFailover`: the place of the coordinator, which one has at a time
-* `Saved`: what a coordinator leaves to the next
+`CoordinatorFailover` elects the coordinator and stores its rounds. `Saved` is the state that the next coordinator gets.
 """
 
 from __future__ import annotations

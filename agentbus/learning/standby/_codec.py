@@ -1,4 +1,4 @@
-"""What is kept of a run, as the bytes of a stored value."""
+"""Convert the record of a saved run to stored bytes and back."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ._model import Record
 
 
 def encode(record: Record) -> bytes:
-    """The stored value."""
+    """Encode a record for storage."""
     return LearningState(
         run=record.run,
         token=record.token,
@@ -30,7 +30,7 @@ def encode(record: Record) -> bytes:
 
 
 def decode(value: bytes, what: str) -> Record:
-    """The record of a stored value. Raises `CheckpointInvalid`; `what` begins its text."""
+    """Decode a stored record. Raises `CheckpointInvalid`, whose message starts with `what`."""
     try:
         read = LearningState.FromString(value)
         identity = _to_identity(read.identity) if read.HasField("identity") else None

@@ -25,13 +25,13 @@ lost its connection reconnects sooner."""
 
 
 class LeaderElection:
-    """One coordinator's turn: awaited, then held until `end`.
+    """Waits for the coordinator lease of a federation, and then holds it until `end`.
 
     Args:
-        node: the coordinator's.
-        bucket: where the lease is.
-        key: the lease's.
-        me: names the coordinator among all of its node.
+        node: the coordinator's node.
+        bucket: the bucket that holds the lease.
+        key: the key of the lease.
+        me: a name that distinguishes this coordinator from others on its node.
 
     Attributes:
         contested: whether `come` has seen another coordinator renew the lease.
@@ -55,8 +55,10 @@ class LeaderElection:
         self._held.set()
 
     async def come(self, look: Callable[[], Awaitable[T | None]]) -> T | None:
-        """Returns None when it is this coordinator's turn, or else what `look` has found. That is called whenever the
-        coordinator at work gives a sign of life, and when it leaves."""
+        """Wait for the lease and return None, or return the first result of `look` that is not None.
+
+        `look` is called whenever the active coordinator renews or releases the lease.
+        """
         lease = self._leases.lease(self._key)
         lease.want()
         following = asyncio.create_task(self._follow(lease, look), name=f"{self._key}: stand by")
@@ -107,11 +109,11 @@ class LeaderElection:
         return None
 
     async def held(self) -> int:
-        """Returns the lease's token when it is this coordinator's turn."""
+        """Wait for the lease, and return its fencing token."""
         self._leases.lease(self._key).want()
         await self._held.wait()
         return self.token
 
     async def end(self) -> None:
-        """Lets the next one work."""
+        """Release the lease, so that the next coordinator can take over."""
         await self._leases.close()

@@ -1,4 +1,4 @@
-"""The post of a federation's coordinator: one has it at a time, and leaves its work to the next."""
+"""Elect one active coordinator for a federation, and store its rounds so that a standby can take over."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from ...runtime._node import Node
 
 BUCKET = "checkpoints"
-"""The bucket, which each realm has; agents may write the keys below their own name."""
+"""The bucket of saved runs, which every realm has. An agent may write the keys below its own name."""
 BUCKET_BYTES = default(256 << 20)
 HEAD_BYTES = 16 << 10
-"""Room for what stands beside the numbers in a record."""
+"""The bytes of a record that are reserved for everything except the arrays."""
 RENEWALS = 3
-"""A coordinator that misses so many renewals of its lease is listed as interrupted."""
+"""A coordinator that misses this many renewals of its lease is listed as interrupted."""
 OPEN_ATTEMPTS = 3
 """How often the bucket is opened if the broker does not reply, as during its restart."""
 NEVER = 1 << 62
@@ -44,13 +44,18 @@ async def open_bucket(node: Node) -> Bucket:
 
 
 class CoordinatorFailover:
-    """The post of one federation's coordinator. Use it with ``async with``, several times if you like: it remembers the
-    runs that it has seen, so that a second run here is the second one elsewhere, too.
+    """Lets a standby coordinator continue a run when the active coordinator dies.
+
+    A lease selects the active coordinator, which saves every round. A successor first rewrites the newest record, so
+    that later writes of a paused predecessor fail with `Conflict`.
+
+    Use an instance with ``async with``. It may be entered several times, and remembers the runs that it has seen, so
+    that the second run of one coordinator matches the second run of the others.
 
     Args:
-        node: the coordinator's; it must run when the post is entered. In a realm of identities it must be enrolled for
-            an agent of the federation's name.
-        name: the federation's.
+        node: the coordinator's node, which must be running when the block is entered. In a realm with identities, it
+            must be enrolled for an agent with the federation's name.
+        name: the federation's name.
 
     Attributes:
         record: the record that `take` has found or claimed.
@@ -70,13 +75,13 @@ class CoordinatorFailover:
         self.record = Record()
 
     def again(self) -> CoordinatorFailover:
-        """A new post for the next run here; this one may not be left yet."""
+        """Return a new instance for the next run. This instance may still be in use."""
         post = CoordinatorFailover(self._node, self._name)
         post._seen = self._seen
         return post
 
     async def __aenter__(self) -> Self:
-        """Opens the storage, as soon as there is a link. Raises `StorageFailed`."""
+        """Open the storage as soon as the broker is reachable. Raises `StorageFailed`."""
         node, under = self._node, f"{self._name}.learning"
         self._bucket = await self._opened()
         self._records = RunStore(self._bucket, under, node.log)
@@ -102,10 +107,9 @@ class CoordinatorFailover:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Lets the next coordinator take over. Without an error, what `save` writes in the background is saved before;
-        raises as `save`."""
+        """Release the lease. If the block raised no error, first wait for a background `save`, which may raise."""
         try:
-            if kind in (None, GeneratorExit) and self._saving is not None:  # the latter: a loop over rounds was left
+            if kind in (None, GeneratorExit) and self._saving is not None:  # GeneratorExit: the loop was left
                 await self._saving
         finally:
             await self._leave()
@@ -127,7 +131,7 @@ class CoordinatorFailover:
     async def take(
         self, relate: Callable[[Record], Relation] | None = None, check: Callable[[Record], None] | None = None
     ) -> Saved | None:
-        """Waits while another coordinator works. Call it again after a `Conflict`.
+        """Wait while another coordinator is active. Call this method again after a `Conflict`.
 
         Args:
             relate: is called with each record before the record is used or claimed, and may raise an error. For a
@@ -135,12 +139,12 @@ class CoordinatorFailover:
             check: is called with the newest record while another coordinator is at work, and may raise an error.
 
         Returns:
-            None: begin a new run. With `finished`: the run that this coordinator has waited for is over. Else: go on
-            after that round.
+            None if a new run must start. Otherwise the saved state, after whose round the run continues. If that state
+            is `finished`, another coordinator has completed the run.
 
         Raises:
-            Unauthorized: the node may not write what is kept of this federation.
-            ContentNotFound: the weights are on a machine that is not there.
+            Unauthorized: the node may not write this federation's saved run.
+            ContentNotFound: the weights are on a machine that is offline.
             StorageFull, CheckpointInvalid.
         """
         self._relate, self._check = relate or self._relate, check or self._check
@@ -157,7 +161,7 @@ class CoordinatorFailover:
         self.record = ended
         try:
             found = await self._restored(ended)
-        except Conflict:  # another one that stood by was sooner
+        except Conflict:  # Another standby was faster.
             return await self.take()
         if self._relate(self.record) is Relation.LATER:
             await self._leave()
@@ -179,7 +183,7 @@ class CoordinatorFailover:
             ) from error
 
     def _ended(self, records: list[Record]) -> Record | None:
-        """The first run that has ended since this coordinator came, or that belongs to a later call."""
+        """Return the first run that has ended since this coordinator started, or that belongs to a later call."""
         for record in records:
             if record.run > (self._seen or 0):
                 relation = self._relate(record)
@@ -197,7 +201,7 @@ class CoordinatorFailover:
         return ended
 
     async def _claim(self, token: int) -> Record:
-        """Has every write of a former coordinator refused. Returns what it has left, or the record of a new run."""
+        """Fence off former coordinators. Return their last record, or the record of a new run."""
         while True:
             records = await self._records.read()
             if (ended := self._ended(records)) is not None:
@@ -206,7 +210,7 @@ class CoordinatorFailover:
             mine = replace(Record(run=newest.run + 1) if newest.finished else newest, token=token)
             try:
                 await self._large.drop(await self._records.write(mine))
-            except Conflict:  # it has just saved another round
+            except Conflict:  # The former coordinator has just saved another round.
                 continue
             self._run = mine.run
             return mine
@@ -224,7 +228,7 @@ class CoordinatorFailover:
         return saved_of(record, data)
 
     async def _go_back(self, record: Record, error: ContentNotFound) -> Record:
-        """Takes up an earlier round, which this store has, when the newest weights are lost with their machine."""
+        """Fall back to an earlier round in the local store, because the newest weights were lost with their machine."""
         copy, turn = self._large.copy, self._turn
         if turn is None or (copy.run, copy.training) != (record.run, record.training):
             error.add_note(
@@ -319,12 +323,14 @@ class CoordinatorFailover:
     # -- working ---------------------------------------------------------------------------------------------------
 
     async def save(self, saved: Saved) -> None:
-        """Keeps what the next coordinator needs. Large weights are written while the next rounds run; do not change the
-        arrays meanwhile. An error then comes from the next call.
+        """Store the state that the next coordinator needs.
+
+        Large weights are written in the background while the next rounds run, so do not change the arrays. An error of
+        a background write is raised by the next call.
 
         Raises:
             Conflict: another coordinator has taken over. `take` waits for it.
-            StorageFull, ContentStoreFull: no room is left.
+            StorageFull, ContentStoreFull: the storage is full.
         """
         if self._turn is None:
             raise ConfigurationError("save: call take() first; only the coordinator at work may save")
@@ -350,7 +356,7 @@ class CoordinatorFailover:
             await self._saving
 
     async def finish(self, saved: Saved) -> None:
-        """Ends the run for all that stand by, with these weights. Raises as `save`."""
+        """Save the final weights, which also ends the run for all standby coordinators. Raises as `save`."""
         await self.save(replace(saved, finished=True))
         large = self._saving
         if large is not None:

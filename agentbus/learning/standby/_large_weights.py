@@ -1,4 +1,4 @@
-"""The numbers of large models: in the content store, and with those that stand by ahead of time."""
+"""Keep weights that are too large for a record in the content store, and prefetch them on standby coordinators."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ if TYPE_CHECKING:
     from ...runtime._node import Node
 
 NEEDED_S = 15.0
-"""Seconds for which a coordinator that stands by is believed to need the weights, after it has said so."""
+"""Seconds for which a standby coordinator's request for the weights stays valid."""
 STAYS_S = 600.0
-"""Seconds that a coordinator stays after a run, at most, until those that stand by have the weights."""
+"""The longest time that a coordinator waits after a run until the standbys have the weights, in seconds."""
 LOOK_S = 0.25
 
 
 class LargeWeightStore:
-    """Those of one federation, as one coordinator keeps and fetches them.
+    """Stores and fetches the large weights of one federation.
 
     Args:
-        node: the coordinator's.
-        bucket: where those that stand by say that they need the weights.
-        under: what their keys begin with.
-        me: this coordinator's key there.
+        node: the coordinator's node.
+        bucket: the bucket in which standby coordinators register their need for the weights.
+        under: the prefix of their keys.
+        me: this coordinator's key below that prefix.
 
     Attributes:
-        copy: the newest record whose numbers were fetched ahead of time.
+        copy: the newest record whose weights were prefetched.
     """
 
     def __init__(self, node: Node, bucket: Bucket, under: str, me: str) -> None:
@@ -44,23 +44,23 @@ class LargeWeightStore:
         self.copy = Record()
 
     async def put(self, saved: Saved) -> str:
-        """Keeps them; returns their address."""
+        """Store the arrays, and return their content address."""
         return await self._node.content.put(await asyncio.to_thread(pack, saved.arrays))
 
     async def get(self, record: Record) -> bytes:
-        """Those of a record. Raises `ContentNotFound`: no node that is there has them."""
+        """Return the arrays of a record as bytes. Raises `ContentNotFound` if no reachable node has them."""
         if not record.content:
             return record.data
         async with self._node.content.open(record.content) as file:
             return await file.read()
 
     async def keep(self, record: Record) -> None:
-        """Keeps those of a record in this store, too."""
+        """Pin the weights of a record in the local content store."""
         if record.content:
             await self._node.content.pin(record.content)
 
     async def drop(self, content: str) -> None:
-        """Lets the store remove what is not needed any more."""
+        """Unpin weights that are no longer needed."""
         if content:
             with suppress(ContentNotFound):  # another store has it
                 await self._node.content.unpin(content)
@@ -68,7 +68,7 @@ class LargeWeightStore:
     # -- standing by -----------------------------------------------------------------------------------------------
 
     def ahead(self, record: Record) -> None:
-        """Fetches them in the background, if nothing is being fetched, and says that they are needed here."""
+        """Register the need for a record's weights, and prefetch them unless a download is already running."""
         if not record.content:
             return
         if self._saying is None:
@@ -83,12 +83,12 @@ class LargeWeightStore:
             await asyncio.sleep(NEEDED_S / 5)
 
     async def _fetch(self, record: Record) -> None:
-        with suppress(AgentBusError):  # the next look tries again
+        with suppress(AgentBusError):  # The next call of `ahead` retries.
             await self._node.content.fetch(record.content)
             self.copy = record
 
     async def end(self) -> None:
-        """Nothing is needed here any more."""
+        """Stop prefetching, and withdraw the need for the weights."""
         said, self._saying = self._saying, None
         for task in (said, self._fetching):
             if task is not None:
@@ -99,7 +99,7 @@ class LargeWeightStore:
                 await self._bucket.purge(self._key)
 
     async def handed_over(self) -> None:
-        """Returns when nobody needs them any more, or after `STAYS_S`."""
+        """Wait until no standby needs the weights, for at most `STAYS_S`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(STAYS_S):
                 while await self._are_needed():  # noqa: ASYNC110 - other processes decide

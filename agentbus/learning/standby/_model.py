@@ -1,4 +1,4 @@
-"""What is kept of a federation's run. Frozen values."""
+"""The immutable values that describe a saved run."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ class Relation(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """What a coordinator leaves to the next.
+    """The state that a coordinator leaves to its successor.
 
     Attributes:
-        number: the last round that is over, from 1.
+        number: the last completed round, from 1.
         weights: the model after that round. Frozen arrays are stored separately.
-        server: what the server's rule keeps between rounds.
+        server: the state of the server optimizer.
         finished: whether the run has ended.
         identity: the program that the run belongs to; None in runs of version 0.1.
         account: the privacy that the training has spent; None without noise.
@@ -44,23 +44,23 @@ class Saved:
 
     @property
     def arrays(self) -> list[Array]:
-        """All of them: the weights first."""
+        """The weights, followed by the state of the server optimizer."""
         return [*self.weights, *self.server]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """The same as it is stored.
+    """A `Saved` state in its stored form.
 
     Attributes:
         run: grows by one with each run of the federation, from 1.
-        token: that of the writer's lease.
-        number: the last round that is over; 0 if there was none yet.
+        token: the fencing token of the writer's lease.
+        number: the last completed round; 0 before the first.
         finished: whether the run has ended.
-        forms: those of the arrays.
+        forms: the type and shape of each array.
         weights: how many of the arrays are weights.
         data: the numbers of all arrays.
-        content: the address of the numbers, if they are too many for `data`.
+        content: the content address of the numbers, if they are too large for `data`.
         identity: the program that the run belongs to; None in runs of version 0.1.
         account: the privacy that the training had spent when the record was written; None without noise.
     """
@@ -88,7 +88,7 @@ class Record:
 
 
 def record_of(saved: Saved, *, run: int, token: int, data: bytes = b"", content: str = "") -> Record:
-    """How it is stored; the numbers come beside it."""
+    """Convert a state into a record. The caller passes the numbers as `data` or `content`."""
     return Record(
         run=run,
         token=token,
@@ -104,7 +104,7 @@ def record_of(saved: Saved, *, run: int, token: int, data: bytes = b"", content:
 
 
 def saved_of(record: Record, data: bytes) -> Saved:
-    """What a record with these numbers stands for; the arrays are read-only. Raises `CheckpointInvalid`."""
+    """Convert a record and its numbers into a state with read-only arrays. Raises `CheckpointInvalid`."""
     try:
         arrays = unpack(record.forms, data)
     except (TypeError, ValueError) as error:

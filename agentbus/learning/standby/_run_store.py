@@ -1,7 +1,7 @@
-"""Where the records of a federation's runs are kept: in a store, in two slots in turn.
+"""Store the records of a federation's runs in two alternating slots.
 
-So the end of a run can still be read while the next run goes on. Invariant: a record is written only over the one that
-was read or written before. Of two coordinators, the one that did not read last gets `Conflict`.
+With two slots, the result of a run can still be read while the next run is in progress. A write succeeds only if the
+slot is unchanged since this coordinator last read or wrote it. Otherwise the write raises `Conflict`.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from ._model import Record
 T = TypeVar("T")
 SLOTS = 2
 RETRY_S = 0.25
-"""Seconds until the storage is asked again when it did not answer."""
+"""Seconds before a retry when the storage does not answer."""
 
 
 class RunStore:
-    """Those of one federation.
+    """Reads and writes the records of one federation, and retries while the storage is unavailable.
 
     Args:
-        store: where they are kept.
-        under: what their keys begin with.
-        log: hears when the storage does not answer.
+        store: holds the records.
+        under: the prefix of their keys.
+        log: receives a warning when the storage does not answer.
     """
 
     def __init__(self, store: Store, under: str, log: FilteringBoundLogger) -> None:
@@ -38,10 +38,10 @@ class RunStore:
         self._log = log
         self._revisions = [0] * SLOTS
         self._contents = [""] * SLOTS
-        self._told = False  # that the storage does not answer
+        self._told = False  # whether the current outage was logged
 
     async def read(self) -> list[Record]:
-        """The records of the last runs, the newest last. Raises `CheckpointInvalid`."""
+        """Return the records of the latest runs, the newest last. Raises `CheckpointInvalid`."""
         found = [await self.patiently(lambda slot=slot: self._read(slot)) for slot in range(SLOTS)]
         return sorted((record for record in found if record.run), key=lambda record: record.run)
 
@@ -54,14 +54,14 @@ class RunStore:
         return record
 
     async def write(self, record: Record) -> str:
-        """Writes a record over the one of the same run, or of the last run but one.
+        """Overwrite the record of the same run, or of the run before the previous one.
 
         Returns:
-            The address of the content that is not needed any more, or nothing.
+            The address of the content that is no longer needed, or an empty string.
 
         Raises:
             Conflict: another coordinator has written there.
-            StorageFull: no room is left.
+            StorageFull: the storage is full.
         """
         slot, value, doubt = record.run % SLOTS, encode(record), False
         key = f"{self._under}.{slot}"
@@ -69,7 +69,7 @@ class RunStore:
             try:
                 self._revisions[slot] = await self._store.update(key, value, self._revisions[slot])
                 break
-            except Conflict:  # which may be this very record, when its acknowledgement was lost
+            except Conflict:  # This may be our own write, if its acknowledgement was lost.
                 entry = await self.patiently(lambda: self._store.get(key)) if doubt else None
                 if entry is None or entry.value != value:
                     raise
@@ -85,7 +85,7 @@ class RunStore:
         return "" if former in self._contents else former
 
     async def patiently(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Does it again until the storage answers."""
+        """Repeat `work` until the storage answers."""
         while True:
             try:
                 found = await work()

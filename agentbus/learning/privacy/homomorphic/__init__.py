@@ -1,27 +1,25 @@
-"""Homomorphic sums: learners encrypt their changes, and the coordinator adds them up without being able to read them.
+"""Secure aggregation by homomorphic encryption: the coordinator adds encrypted changes that it cannot read.
 
-The learners share a secret key, which one of them makes anew in each round and sends to the others, sealed for each.
-One of them decrypts the sum; if it drops out, another one does. So a round succeeds while two learners are left.
+The learners share a secret key. In each round one learner generates a new key and sends it to the others, encrypted for
+each of them. One learner decrypts the sum, and another takes over if it drops out. A round therefore succeeds as long
+as two learners are left.
 
-It protects against a coordinator that keeps to the protocol but is curious: it learns the sum, the sum of the samples,
-and in which power of two each learner's samples * largest change lies.
+The scheme protects against an honest but curious coordinator. That coordinator learns the sum, the sum of the samples,
+and the power of two of each learner's samples * largest change. The scheme does not protect against:
 
-It does not protect against:
+* a learner that colludes with the coordinator, because every learner can decrypt all changes (`masks` resists this);
+* a coordinator that breaks the protocol, by substituting its own keys or by having a single change decrypted;
+* what the sum itself reveals, which needs differential privacy;
+* learners that send false changes, or that break the protocol so that the round fails.
 
-* a learner that colludes with the coordinator: each of them can decrypt all changes. `masks` withstand that;
-* a coordinator that breaks the protocol: that puts its own keys in the place of the learners', or has a single change
-  decrypted instead of the sum;
-* what the sum itself tells: that takes differential privacy;
-* learners that send false changes, or break the protocol so that the round fails.
+The cipher is BFV (Fan and Vercauteren 2012) from TenSEAL, with 128 bits of security. It adds integers exactly. CKKS,
+which adds approximate numbers, would need twice the bytes, and its decrypted sums can reveal the key (Li and Micciancio
+2021, "On the Security of Homomorphic Encryption on Approximate Numbers").
 
-The scheme is BFV (Fan and Vercauteren 2012) in TenSEAL, at 128 bits of security. It adds integers exactly. CKKS, which
-adds approximate numbers, would need twice the bytes, and its decrypted sums can reveal the key (Li and Micciancio 2021,
-"On the Security of Homomorphic Encryption on Approximate Numbers").
-
-* **Precision**: the mean change of ten learners is within 1e-8 of the largest change, so better than float32 has it.
-* **Size**: each weight takes 14 bytes on the wire, and another 18 for the one learner that decrypts. They travel in
-  blocks of 4096 weights. Each learner gets 42 KB of keys in a round.
-* **Time**: a million weights take a learner half a second of a core to encrypt.
+* **Precision**: the mean change of ten learners is within 1e-8 of the largest change, which is better than float32.
+* **Size**: each weight takes 14 bytes on the wire, and another 18 for the learner that decrypts. Weights travel in
+  blocks of 4096. Each learner receives 42 KB of keys in a round.
+* **Time**: encrypting a million weights takes half a second of CPU time.
 
 Needs the extras ``homomorphic`` and ``security``.
 """
@@ -39,7 +37,7 @@ if TYPE_CHECKING:
     from ._protocol import EncryptedRound, EncryptingLearner
 
 MOST = 1000
-"""Learners whose ciphertexts can be added: each brings noise, and too much of it would spoil the sum."""
+"""The most ciphertexts that can be added. Each adds noise, and too much noise would corrupt the sum."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +47,7 @@ class Homomorphic:
     kind = "homomorphic"
 
     def server(self, names: Sequence[str], size: int) -> EncryptedRound:
-        """The coordinator's side of one round.
+        """Create the coordinator's side of one round.
 
         Raises:
             ConfigurationError: there are more than 1000 learners.
@@ -63,7 +61,7 @@ class Homomorphic:
 
 
 def homomorphic() -> Homomorphic:
-    """Has the learners encrypt their changes, so that the coordinator learns their sum alone.
+    """Encrypt the learners' changes homomorphically, so that the coordinator learns only their sum.
 
     Raises:
         ConfigurationError: the extra ``homomorphic`` or ``security`` is not installed.
@@ -73,7 +71,7 @@ def homomorphic() -> Homomorphic:
 
 
 def client(_name: str) -> EncryptingLearner:
-    """A learner's side of a new round. Raises `ConfigurationError` if an extra is not installed."""
+    """Create a learner's side of a new round. Raises `ConfigurationError` if an extra is not installed."""
     _check_installed()
     from ._protocol import EncryptingLearner
 

@@ -1,7 +1,7 @@
-"""Vectors of integers, encrypted with TenSEAL, in blocks of 4096 numbers: made, added and decrypted.
+"""Encrypt, add and decrypt vectors of integers with TenSEAL, in blocks of 4096 numbers.
 
-Each block travels as a ciphertext of SEAL's after its length, without TenSEAL's own header: TenSEAL crashes on a false
-one, while SEAL checks what it reads.
+Each block travels as its length followed by a SEAL ciphertext. TenSEAL's own header is left out, because TenSEAL
+crashes on an invalid header, whereas SEAL validates its input.
 """
 
 from __future__ import annotations
@@ -15,12 +15,13 @@ import tenseal as _tenseal
 from numpy.typing import NDArray
 
 SLOTS = 4096
-"""Numbers in a block: the degree of the polynomials."""
+"""The numbers in a block, which is the degree of the polynomials."""
 MODULUS = 4_294_828_033
 """Sums are exact between -MODULUS / 2 and MODULUS / 2: the greatest prime below 2^32 that is 1 modulo 2 * SLOTS."""
 PRIMES = (48, 20)
-"""Bits of the ciphertexts' modulus, and of one more that SEAL asks for and sums don't use. 128 bits of security allow
-109 in all. 48 leave 16 for the noise of the ciphertexts that are added."""
+"""The bits of the ciphertext modulus, and of a second prime that SEAL requires but sums do not use. 128 bits of
+security allow 109 bits in total. 48 bits leave 16 for the noise of the added ciphertexts.
+"""
 
 _HEADER = b"\x0a\x02\x80\x20\x12"  # protobuf: field 1, the packed size 4096; field 2, of the length that follows
 _LENGTH = Struct("<I")
@@ -29,7 +30,7 @@ tenseal: Any = _tenseal
 
 
 def new_key() -> bytes:
-    """A new secret key with all that is needed to encrypt and decrypt."""
+    """Generate a secret key, together with the parameters for encryption and decryption."""
     return _saved(secret=True)
 
 
@@ -37,7 +38,7 @@ class Cipher:
     """Encrypts and decrypts with a secret key.
 
     Args:
-        key: from `new_key`. Raises `ValueError` if it is none.
+        key: the result of `new_key`. Anything else raises `ValueError`.
     """
 
     def __init__(self, key: bytes) -> None:
@@ -47,12 +48,12 @@ class Cipher:
             raise ValueError(f"no key: {error}") from None
 
     def encrypt(self, numbers: NDArray[np.int64]) -> bytes:
-        """The ciphertext of some integers; the last block is filled up with zeros."""
+        """Encrypt integers. The last block is padded with zeros."""
         padded = np.pad(numbers, (0, -numbers.size % SLOTS)).reshape(-1, SLOTS)
         return _joined(tenseal.bfv_vector(self._context, block.tolist()) for block in padded)
 
     def decrypt(self, data: bytes) -> NDArray[np.int32]:
-        """The integers of a ciphertext, with the zeros at its end. Raises `ValueError` if it is none."""
+        """Decrypt integers, including the padding. Raises `ValueError` for an invalid ciphertext."""
         blocks = [np.array(each.decrypt(), np.int32) for each in _loaded(self._context, data)]
         return np.concatenate(blocks) if blocks else np.zeros(0, np.int32)
 
@@ -61,7 +62,7 @@ class Sum:
     """Adds ciphertexts without a key.
 
     Args:
-        size: how many integers each has.
+        size: the number of integers in each ciphertext.
     """
 
     def __init__(self, size: int) -> None:
@@ -70,7 +71,7 @@ class Sum:
         self._blocks: list[Any] = []
 
     def add(self, data: bytes) -> None:
-        """Adds one. Raises `ValueError` if it is none or of another size; the sum is then as before."""
+        """Add a ciphertext. Raises `ValueError`, and leaves the sum unchanged, if it is invalid or has another size."""
         blocks = list(_loaded(self._context, data))
         if len(blocks) != self._count:
             raise ValueError(f"a ciphertext of {len(blocks)} blocks, not {self._count}")
@@ -86,7 +87,7 @@ class Sum:
 
 
 def _saved(*, secret: bool) -> bytes:
-    """The parameters, with a new secret key or without one."""
+    """Serialize the parameters, with or without a new secret key."""
     context = tenseal.context(
         tenseal.SCHEME_TYPE.BFV,
         SLOTS,

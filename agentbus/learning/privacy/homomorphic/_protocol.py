@@ -1,4 +1,15 @@
-"""The coordinator's side of a round with encrypted changes: it passes keys on that it can't open, and adds."""
+"""Both sides of a round of homomorphic aggregation, and the encoding of changes as integers. No I/O.
+
+A message starts with one byte that names the step. The rest is:
+
+| step | the coordinator sends | the learner answers |
+|---|---|---|
+| KEY | nothing | its public key |
+| MAKE | all public keys, to one learner | the round's key encrypted for each learner, then the encrypted cipher key |
+| FIT | the learner's copy of both keys | `POWER`, such that samples * largest change is below 2^power |
+| ENCRYPT | `POWER`; the integers count units of 2^power | the ciphertext of samples * change and of the samples |
+| DECRYPT | the ciphertext of the sum, to one learner | the sum as int32 |
+"""
 
 from __future__ import annotations
 
@@ -18,30 +29,30 @@ from ._ciphers import SLOTS, Cipher, Sum, new_key
 KEY, MAKE, FIT, ENCRYPT, DECRYPT = b"k", b"m", b"f", b"e", b"d"
 POWER = Struct("<h")
 LOWEST, HIGHEST = -1074, 1024
-"""The powers of two among floats. A change of nothing but zeros has the lowest."""
+"""The range of exponents of a float. A change of only zeros has the lowest exponent."""
 
 PUBLIC_BYTES = 32
 SEALED_BYTES = 80
-"""A key of 32 bytes, sealed for one learner."""
+"""The size of a 32-byte key after it is encrypted for one learner."""
 BITS = 30
-"""What a sum of integers may have, without the sign."""
+"""The bits available for a sum of integers, without the sign."""
 COUNTERS = 2
-"""Integers after the weights: the samples' lower 20 bits, and the others."""
+"""Two integers follow the weights: the lower 20 bits of the samples, and the remaining bits."""
 
 
 def power(scaled: Vector) -> int:
-    """The least power of two above all numbers."""
+    """Return the exponent of the smallest power of two that exceeds all the numbers."""
     largest = float(np.abs(scaled).max(initial=0.0))
     return int(np.frexp(largest)[1]) if largest else LOWEST
 
 
 def unit(powers: list[int]) -> int:
-    """The power of two that the integers count, so that the sum of all learners' fits."""
+    """Return the exponent of the integers' unit, chosen so that the sum over all learners fits."""
     return max(powers) - BITS + (len(powers) - 1).bit_length()
 
 
 def to_integers(scaled: Vector, samples: int, counted: int) -> NDArray[np.int64]:
-    """samples * change in units of 2^counted, and the samples. Raises `ValueError` if it can't be added."""
+    """Encode samples * change in units of 2^counted, and the samples. Raises `ValueError` if they do not fit."""
     if power(scaled) - counted > BITS or not 0 < samples < 1 << 40:
         raise ValueError(f"a change of {samples} samples does not fit in units of 2^{counted}")
     numbers = np.rint(np.ldexp(scaled, -counted)).astype(np.int64)
@@ -49,13 +60,13 @@ def to_integers(scaled: Vector, samples: int, counted: int) -> NDArray[np.int64]
 
 
 def from_integers(total: NDArray[np.int32], counted: int) -> tuple[Vector, int]:
-    """The sum of samples * change, and that of the samples."""
+    """Decode the sum of samples * change, and the sum of the samples."""
     low, high = (int(each) for each in total[-COUNTERS:])
     return np.ldexp(total[:-COUNTERS].astype(np.float64), counted), low + (high << 20)
 
 
 class EncryptingLearner:
-    """What a learner does in one round."""
+    """A learner's side of one round. It holds back its change until the common scale is known."""
 
     def __init__(self) -> None:
         self._own = PrivateKey.generate()
@@ -64,7 +75,7 @@ class EncryptingLearner:
         self._samples = 0
 
     def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
-        """The answer to one message. Raises `ValueError` if the message is false or comes out of turn."""
+        """Return the answer to one message. Raises `ValueError` if the message is invalid or out of order."""
         step, body = data[:1], data[1:]
         if step == KEY:
             return bytes(self._own.public_key)
@@ -92,7 +103,7 @@ class EncryptingLearner:
 
 
 def _make(publics: bytes) -> bytes:
-    """Makes the round's key, and seals it for each learner."""
+    """Generate the round's key, and encrypt it for each learner."""
     key = random(SecretBox.KEY_SIZE)
     each = (publics[at : at + PUBLIC_BYTES] for at in range(0, len(publics), PUBLIC_BYTES))
     try:
@@ -103,11 +114,11 @@ def _make(publics: bytes) -> bytes:
 
 
 LEAST = 2
-"""Learners in a sum: that of one would be its change."""
+"""The fewest learners in a sum. The sum of one learner would reveal its change."""
 
 
 class EncryptedRound:
-    """What the coordinator does in one round.
+    """The coordinator's side of one round. It forwards keys that it cannot open, and adds the ciphertexts.
 
     Args:
         names: the learners.
@@ -131,19 +142,19 @@ class EncryptedRound:
 
     @property
     def fits(self) -> bool:
-        """Whether the learners train before they answer the messages that `ask` gave last."""
+        """Whether the learners must train before they can answer the current messages."""
         return self._next == self._take_powers
 
     def ask(self) -> Mapping[str, bytes] | None:
-        """The next step's messages, by learner. None: the sum is there."""
+        """Return the messages of the next step by learner, or None when the sum is complete."""
         return self._messages
 
     def take(self, answers: Mapping[str, bytes]) -> None:
-        """Takes the step's answers, by learner. Raises `ValueError` if fewer than two learners are left."""
+        """Process the answers of a step, by learner. Raises `ValueError` if fewer than two learners are left."""
         self._next({name: answers[name] for name in self._messages or () if name in answers})
 
     def total(self) -> tuple[Vector, int]:
-        """The sum of samples * change over the learners that count, and the sum of their samples."""
+        """Return the sum of samples * change over the counted learners, and the sum of their samples."""
         if self._total is None:
             raise ValueError("the round is not over")
         return self._total
@@ -187,7 +198,7 @@ class EncryptedRound:
         self._messages, self._next = {self._there[0]: DECRYPT + total.ciphertext()}, self._take_sum
 
     def _take_sum(self, answers: Mapping[str, bytes]) -> None:
-        """Any learner that is still there will do; all changes that were added count, whoever drops out now."""
+        """Read the decrypted sum, or ask the next learner. All added changes count, even if their learner drops out."""
         ((name, message),) = (self._messages or {}).items()
         answer = answers.get(name, b"")
         if len(answer) == -(-self._size // SLOTS) * SLOTS * 4:
@@ -200,10 +211,10 @@ class EncryptedRound:
         self._messages = {self._there[0]: message}
 
     def _keep(self, names: Collection[str], why: str | Mapping[str, str]) -> None:
-        """Goes on with these learners. Raises `ValueError` if they are too few.
+        """Continue with only these learners. Raises `ValueError` if they are too few.
 
         Args:
-            why: the others are left out: for all of them, or by name.
+            why: the reason for leaving the others out: one string for all, or a string by name.
         """
         gone = [name for name in self._there if name not in names]
         self.left_out |= {name: why if isinstance(why, str) else why[name] for name in gone}

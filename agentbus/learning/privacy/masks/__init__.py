@@ -1,19 +1,18 @@
-"""Secure aggregation: each learner hides its change under masks that cancel out in the sum (Bonawitz et al. 2017,
-"Practical secure aggregation for privacy-preserving machine learning").
+"""Secure aggregation by masks: each learner hides its change under random masks that cancel out in the sum.
 
-Each pair of learners shares a mask that one of them adds and the other subtracts, and each learner adds one of its own.
-The secrets behind the masks are spread over all learners as Shamir shares. At the end the learners reveal those of the
-own masks of the learners that sent their sums, and those of the pairwise masks of the learners that dropped out.
+The protocol is from Bonawitz et al. 2017, "Practical secure aggregation for privacy-preserving machine learning". Each
+pair of learners shares a mask that one adds and the other subtracts, and each learner also adds a mask of its own. The
+secrets behind the masks are distributed to all learners as Shamir shares. At the end, the learners reveal the own masks
+of the learners that sent their sums, and the pairwise masks of the learners that dropped out.
 
-It protects against a coordinator that keeps to the protocol but is curious, also when it colludes with fewer than
-`threshold` learners: it learns the sum over the others, the sum of their samples, and a common power of two as scale.
-The learners tell one another, not the coordinator, in which power of two samples * largest change lies.
+The protocol protects against an honest but curious coordinator, even if that coordinator colludes with fewer than
+`threshold` learners. It learns the sum over the other learners, the sum of their samples, and a common power of two as
+the scale. Only the learners, not the coordinator, see the power of two of each learner's samples * largest change. The
+protocol does not protect against:
 
-It does not protect against:
-
-* a coordinator that breaks the protocol: that puts its own keys in the place of the learners', say;
-* what the sum itself tells, or the difference between the sums of two rounds: that takes differential privacy;
-* learners that send false changes, or break the protocol so that the round fails.
+* a coordinator that breaks the protocol, for example by substituting its own keys for the learners' keys;
+* what the sum itself, or the difference between the sums of two rounds, reveals, which needs differential privacy;
+* learners that send false changes, or that break the protocol so that the round fails.
 
 Needs the extra ``security``.
 """
@@ -45,7 +44,7 @@ class Masks:
         return Masks(max(self.threshold, learners // 2 + 1))
 
     def server(self, names: Sequence[str], size: int) -> MaskedRound:
-        """The coordinator's side of one round.
+        """Create the coordinator's side of one round.
 
         Raises:
             ConfigurationError: `threshold` is not more than half of the learners.
@@ -63,7 +62,7 @@ class Masks:
 
 
 def masks(threshold: int) -> Masks:
-    """Hides the single changes from the coordinator, which learns their sum.
+    """Use secure aggregation with masks, so that the coordinator learns only the sum of the learners' changes.
 
     Args:
         threshold: the fewest learners in a sum. Choose more than the number that may collude with the coordinator.
@@ -80,7 +79,7 @@ def masks(threshold: int) -> Masks:
 
 
 def client(_name: str) -> MaskedLearner:
-    """A learner's side of a new round. Raises `ConfigurationError` if the extra ``security`` is not installed."""
+    """Create a learner's side of a new round. Raises `ConfigurationError` without the extra ``security``."""
     _check_installed()
     from ._learner import MaskedLearner
 

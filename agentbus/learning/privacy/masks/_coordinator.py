@@ -1,4 +1,4 @@
-"""The coordinator's side of a masked round. Does no I/O."""
+"""The coordinator's side of a round of secure aggregation by masks. No I/O."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from ._secret_sharing import SIZE
 
 
 class MaskedRound:
-    """Leads learners through the steps of a round; see `Server`.
+    """Leads the learners through the steps of one round; see `SchemeServer`.
 
     Args:
         names: the learners.
         size: how many weights the model has.
         threshold: how many learners must answer each step.
-        round_id: 15 bytes that no other round has.
+        round_id: 15 bytes that are unique to this round.
     """
 
     def __init__(self, names: Sequence[str], size: int, threshold: int, round_id: bytes = b"") -> None:
@@ -36,28 +36,31 @@ class MaskedRound:
         self._total: tuple[Vector, int] | None = None
         self._roster: Sequence[str] = names
         self._keys: list[bytes] = []
-        self._sharing: list[int] = []  # places in the roster: who sent shares
-        self._summed: list[int] = []  # and who of them sent its sum
+        self._sharing: list[int] = []  # the roster positions of the learners that sent shares
+        self._summed: list[int] = []  # the positions of those that also sent their sums
         self._length = messages.KEYS
         self._messages: dict[str, bytes] | None = self._to(names, messages.START.pack(threshold, size))
 
     @property
     def fits(self) -> bool:
-        """Whether the learners need their changes: in the first step."""
+        """Whether the learners must train in this step, which is true for the first step only."""
         return self._step == 0
 
     def ask(self) -> Mapping[str, bytes] | None:
-        """The step's messages, by learner. None: it is over."""
+        """Return the messages of the current step by learner, or None when the round is over."""
         return self._messages
 
     def total(self) -> tuple[Vector, int]:
-        """The sum of samples * change, and that of the samples. Raises `ValueError` before the end."""
+        """Return the sum of samples * change, and the sum of the samples. Raises `ValueError` before the end."""
         if self._total is None:
             raise ValueError("there is no sum yet")
         return self._total
 
     def take(self, answers: Mapping[str, bytes]) -> None:
-        """Takes the step's answers. Raises `ValueError` if fewer than `threshold` are good: the round is over then."""
+        """Process the answers of a step.
+
+        Raises `ValueError`, and ends the round, if fewer than `threshold` are valid.
+        """
         asked, self._messages = self._messages or {}, None
         good: dict[str, memoryview] = {}
         for name in asked:
@@ -80,7 +83,7 @@ class MaskedRound:
         return dict.fromkeys(names, self._head() + body)
 
     def _leave_out(self, name: str, why: str) -> None:
-        if self._step < 3:  # later its change is in the sum
+        if self._step < 3:  # After step 2, the learner's change is already in the sum.
             self.left_out[name] = why
 
     def _check(self, good: Mapping[str, memoryview]) -> None:
@@ -104,7 +107,7 @@ class MaskedRound:
         }
 
     def _take_sums(self, good: dict[str, memoryview]) -> None:
-        """Adds the masked words of those that agree on the scale."""
+        """Add the masked vectors of the learners that agree on the scale."""
         scales = {name: bytes(answer[: messages.POWER.size]) for name, answer in good.items()}
         common, _ = Counter(scales.values()).most_common(1)[0]
         for name in [name for name, each in scales.items() if each != common]:
@@ -120,7 +123,7 @@ class MaskedRound:
         self._messages = self._to(list(good), messages.flags(self._summed, len(self._roster)))
 
     def _take_secrets(self, good: Mapping[str, memoryview]) -> None:
-        """Recovers the secrets of the masks that are still in the sum, and takes them off."""
+        """Recover the secrets of the masks that remain in the sum, and remove those masks."""
         holders = list(good)[: self._threshold]
         by = secret.weights([self._roster.index(name) for name in holders])
         shares = zip(*(messages.slices(good[name], SIZE) for name in holders), strict=True)

@@ -1,4 +1,4 @@
-"""A learner's side of a masked round. Does no I/O."""
+"""A learner's side of a round of secure aggregation by masks. No I/O."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from ._secret_sharing import PRIME, SIZE
 
 
 class MaskedLearner:
-    """Answers each step once, and only of the round in which it began, so it never gives both secrets of a learner.
+    """Answers each step of one round only once, so that it never reveals both secrets of another learner.
 
     Args:
-        draw: a random number from 0 to below its argument.
+        draw: returns a random integer from 0 to below its argument.
     """
 
     def __init__(self, draw: Callable[[int], int] = randbelow) -> None:
@@ -34,11 +34,11 @@ class MaskedLearner:
         self._shares: dict[int, bytes] = {}
 
     def answer(self, data: bytes, change: Vector | None = None, samples: int = 0) -> bytes:
-        """The answer to one message; see `Client.answer`. The first step needs `change`."""
+        """Return the answer to one message; see `SchemeClient.answer`. The first step needs `change`."""
         head, body = data[: messages.HEAD], data[messages.HEAD :]
         if len(head) < messages.HEAD or head[0] != self._step or (self._step and head[1:] != self._round):
             raise ValueError("a message of another step or round")
-        self._step += 1  # first of all: who refused a step must not answer it later
+        self._step += 1  # This comes first, because a step that was refused must not be answered later.
         if head[0] == 0:
             self._round = head[1:]
             return head + b"".join(self._begin(body, change, samples))
@@ -58,7 +58,7 @@ class MaskedLearner:
         return [secret.public(each) for each in (self._sealing, self._pairwise, self._own)]
 
     def _share(self, data: bytes) -> list[bytes]:
-        """Spreads the secrets of both masks, each share sealed for its holder."""
+        """Split the secrets of both masks into shares, and encrypt each share for its holder."""
         self._keys = messages.slices(data, messages.KEYS)
         among = len(self._keys)
         if not 2 <= self._threshold <= among < 2 * self._threshold or len(set(self._keys)) < among:
@@ -76,7 +76,7 @@ class MaskedLearner:
         return secret.agreed(self._sealing, self._keys[other][:SIZE])
 
     def _sum(self, data: bytes) -> list[bytes | memoryview]:
-        """Hides the change under the masks that it shares with those who are left, and under its own."""
+        """Hide the change under this learner's own mask and its pairwise masks with the remaining learners."""
         among = len(self._keys)
         left = messages.left(data[:among], self._threshold, range(among))
         sealed = messages.slices(data[among:], messages.SEALED)
@@ -95,7 +95,7 @@ class MaskedLearner:
         return secret.stream(secret.agreed(self._pairwise, self._keys[other][SIZE : 2 * SIZE]), self._round_id)
 
     def _reveal(self, data: bytes) -> list[bytes]:
-        """Gives its shares: of the own mask of each learner that is left, of the pairwise masks of each other one."""
+        """Reveal the shares of each remaining learner's own mask, and of each dropped learner's pairwise masks."""
         if len(data) != len(self._keys):
             raise ValueError(f"{len(data)} learners")
         left = messages.left(data, self._threshold, self._shares)

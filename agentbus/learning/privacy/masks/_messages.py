@@ -1,4 +1,6 @@
-"""What both sides of a masked round send: one byte for the step, 15 for the round, and the step's fields. Pure.
+"""The messages of secure aggregation by masks, and the fixed-point encoding of changes. No I/O.
+
+A message has one byte for the step, 15 bytes for the round, and then the fields of the step.
 
 | step | the coordinator sends | a learner answers |
 |---|---|---|
@@ -7,7 +9,11 @@
 | 2 | who is left, and their shares for this learner | the scale, and its masked words |
 | 3 | who is left | for each learner of step 2, a share of one of its secrets |
 
-Learners stand for their place among the keys. Who is left is told by one byte, 1 or 0, for each.
+A learner is identified by its position among the keys. One byte for each learner, 1 or 0, marks those that are left.
+
+Changes become integers modulo 2^32, which masks can hide and which add exactly. The scale is the largest power of two
+at which the sum of all learners still fits, so nothing is clipped. With n learners, each weight of the mean is within
+about n * 2^-30 of the largest change. For ten learners, that is better than float32.
 """
 
 from __future__ import annotations
@@ -26,30 +32,30 @@ from ._secret_sharing import SIZE
 
 ROUND = 15
 HEAD = 1 + ROUND
-"""Together with `POWER` a multiple of 4, as numpy adds words at other places slowly."""
+"""The header's size. With `POWER` it is a multiple of 4, because numpy adds unaligned words slowly."""
 START = Struct("<IQ")
-"""Threshold, and number of weights."""
+"""The threshold and the number of weights."""
 POWER = Struct("<i")
 """An exponent or a scale."""
 KEYS = 3 * SIZE
 SEALED = 2 * SIZE + POWER.size + 16
-"""Two shares, an exponent, and the cipher's tag."""
+"""The size of two shares, an exponent and the cipher's tag."""
 
 
 def slices(data: bytes | memoryview, size: int) -> list[bytes]:
-    """The parts of this size. Raises `ValueError` if something is left over."""
+    """Split data into parts of this size. Raises `ValueError` if bytes are left over."""
     if len(data) % size:
         raise ValueError(f"{len(data)} bytes for parts of {size}")
     return [bytes(data[at : at + size]) for at in range(0, len(data), size)]
 
 
 def flags(left: Collection[int], among: int) -> bytes:
-    """Who is left, as bytes."""
+    """Encode the remaining learners as one byte for each position."""
     return bytes(each in left for each in range(among))
 
 
 def left(data: bytes, threshold: int, of: Collection[int]) -> list[int]:
-    """Who is left. Raises `ValueError` if these are fewer than `threshold`, or one of them isn't among `of`."""
+    """Decode `flags`. Raises `ValueError` if fewer than `threshold` learners remain, or one is not among `of`."""
     found = [at for at, flag in enumerate(data) if flag]
     if max(data, default=0) > 1 or not set(found) <= set(of):
         raise ValueError("learners that can't be there")
@@ -61,17 +67,17 @@ def left(data: bytes, threshold: int, of: Collection[int]) -> list[int]:
 Words: TypeAlias = NDArray[np.uint32]
 WORD = np.dtype("<u4")
 LIMBS = 3
-"""Words after the weights, that hold the number of samples: 16 bits each, so that 65,536 learners can be summed."""
+"""The words after the weights that hold the number of samples. Each has 16 bits, so 65,536 learners can be summed."""
 BLOCK = 1 << 15
-"""Words that are worked on at once: with a stream's block they fit the cache of a core."""
+"""How many words are processed at once. Together with a block of key stream, they fit the CPU cache."""
 SPARE = 4
-"""Words that a cipher wants free after its output: one block of AES."""
+"""The free words that the cipher needs after its output: one AES block."""
 EXTREME = 512
-"""Powers of two from -512 to 512 are told apart: beyond them, changes count as nothing or are refused."""
+"""The range of exponents is -512 to 512. Smaller changes count as zero, and larger changes are refused."""
 
 
 def exponent(change: Vector, samples: int) -> int:
-    """The smallest power of two above samples * |change|. Raises `ValueError` if that is infinite or not a number."""
+    """Return the smallest exponent with 2^exponent > samples * |change|. Raises `ValueError` if that is not finite."""
     if not 0 < samples < 1 << 16 * LIMBS:
         raise ValueError(f"{samples} samples")
     top = samples * max(float(change.max(initial=0)), -float(change.min(initial=0)))
@@ -81,13 +87,13 @@ def exponent(change: Vector, samples: int) -> int:
 
 
 def scale(exponents: Sequence[int]) -> int:
-    """The power of two by which all learners multiply, given the `exponent` of each."""
+    """Return the power of two by which all learners multiply, given the `exponent` of each learner."""
     room = 2**31 - 1 - len(exponents)  # rounding adds up to a half for each
     return frexp(room / sum(2.0**each for each in exponents))[1] - 1
 
 
 def words(change: Vector, samples: int, power: int) -> Words:
-    """samples * change * 2^power, rounded, and after it the number of samples."""
+    """Encode samples * change * 2^power as rounded integers, followed by the number of samples."""
     found = np.empty(change.size + LIMBS, WORD)
     signed, factor, wide = found.view("<i4"), samples * 2.0**power, np.empty(BLOCK)
     for at in range(0, change.size, BLOCK):
@@ -99,7 +105,7 @@ def words(change: Vector, samples: int, power: int) -> Words:
 
 
 def numbers(total: Words, power: int) -> tuple[Vector, int]:
-    """What a sum of `words` stands for: the sum of samples * change, and that of the samples."""
+    """Decode a sum of `words` into the sum of samples * change and the sum of the samples."""
     samples = sum(int(limb) << 16 * at for at, limb in enumerate(total[-LIMBS:]))
     return total[:-LIMBS].view("<i4") * 2.0**-power, samples
 

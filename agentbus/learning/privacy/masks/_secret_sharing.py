@@ -1,7 +1,7 @@
-"""The secrets of a round: keys, what two learners agree on, and shares (Shamir 1979, "How to share a secret"). Pure.
+"""The cryptography of masks: key agreement, key streams, and secret sharing (Shamir 1979, "How to share a secret").
 
-A secret is a number below 2^255 - 19. It is a private key of X25519 (RFC 7748), and shares are computed modulo the same
-prime: for a hundred learners this takes a thousandth of the time of bytewise shares in GF(2^128).
+A secret is a number below 2^255 - 19. It serves as a private key of X25519 (RFC 7748), and its shares are computed
+modulo the same prime. For a hundred learners, this is a thousand times faster than bytewise shares in GF(2^128).
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ def public(secret: int) -> bytes:
 
 
 def agreed(secret: int, key: bytes) -> bytes:
-    """What the owner of `secret` and that of the public `key` both know. Raises `ValueError` for a false key."""
+    """Return the shared secret with the owner of the public `key`. Raises `ValueError` for an invalid key."""
     return _private(secret).exchange(X25519PublicKey.from_public_bytes(key))
 
 
 def stream(material: bytes, round_id: bytes) -> CipherContext:
-    """The mask that follows from a secret: the key stream of AES-128 in counter mode, faster than ChaCha20."""
+    """Derive a mask from a secret: the key stream of AES-128 in counter mode, which is faster than ChaCha20."""
     return Cipher(algorithms.AES(_derived(material, round_id, b"mask")[:16]), modes.CTR(bytes(16))).encryptor()
 
 
 def seal(material: bytes, round_id: bytes, sender: int, data: bytes) -> bytes:
-    """Encrypts the one message of `sender` to the learner with which it agreed on `material`."""
+    """Encrypt the only message that `sender` sends to the learner with which it shares `material`."""
     return _cipher(material, round_id).encrypt(_nonce(sender), data, None)
 
 
 def unseal(material: bytes, round_id: bytes, sender: int, data: bytes) -> bytes:
-    """The message that `seal` encrypted. Raises `ValueError` if it is another one."""
+    """Decrypt the result of `seal`. Raises `ValueError` for any other data."""
     try:
         return _cipher(material, round_id).decrypt(_nonce(sender), data, None)
     except InvalidTag:
@@ -50,10 +50,10 @@ def unseal(material: bytes, round_id: bytes, sender: int, data: bytes) -> bytes:
 
 
 def share(secret: int, threshold: int, among: int, draw: Callable[[int], int]) -> list[bytes]:
-    """Shares of a secret, of which any `threshold` recover it, and fewer tell nothing.
+    """Split a secret into `among` shares. Any `threshold` of them recover it, and fewer reveal nothing.
 
     Args:
-        draw: a random number from 0 to below its argument.
+        draw: returns a random integer from 0 to below its argument.
     """
     factors = [draw(PRIME) for _ in range(threshold - 1)]
     found: list[bytes] = []
@@ -66,7 +66,7 @@ def share(secret: int, threshold: int, among: int, draw: Callable[[int], int]) -
 
 
 def weights(holders: Sequence[int]) -> list[int]:
-    """By what to multiply the shares of these holders, counted from 0, so that their sum is the secret."""
+    """Return the Lagrange coefficients for the shares of these holders, who are counted from 0."""
     places = [each + 1 for each in holders]
     return [
         prod(other for other in places if other != at)
@@ -77,12 +77,12 @@ def weights(holders: Sequence[int]) -> list[int]:
 
 
 def recovered(shares: Sequence[bytes], by: Sequence[int]) -> int:
-    """The secret behind some shares, given the `weights` of their holders."""
+    """Recover a secret from shares, given the `weights` of their holders."""
     return sum(int.from_bytes(each, "little") * weight for each, weight in zip(shares, by, strict=True)) % PRIME
 
 
 def as_bytes(secret: int) -> bytes:
-    """A secret or a share as it travels."""
+    """Encode a secret or a share for the wire."""
     return secret.to_bytes(SIZE, "little")
 
 
