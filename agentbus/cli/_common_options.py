@@ -159,7 +159,7 @@ def look_here_too() -> None:
         sys.path.insert(0, here)
 
 
-class Act(NamedTuple):
+class Subcommand(NamedTuple):
     """A subcommand such as ``agentbus realm init``, with its help text and its two functions."""
 
     summary: str
@@ -167,7 +167,7 @@ class Act(NamedTuple):
     execute: Callable[[Namespace], int]
 
 
-def add_acts(parser: ArgumentParser, acts: Mapping[str, Act]) -> None:
+def add_subcommands(parser: ArgumentParser, acts: Mapping[str, Subcommand]) -> None:
     """Add a parser for each subcommand. ``--json`` and ``--debug`` are also accepted after the subcommand."""
     choices = parser.add_subparsers(dest="act", required=True, metavar="COMMAND")
     for name, act in acts.items():

@@ -36,7 +36,7 @@ QUIET_S = 0.3
 """Collecting ends when no reply has arrived for this many seconds."""
 
 
-class Inbox:
+class ResponseQueue:
     """A bounded queue of the unread replies to one request.
 
     Attributes:
@@ -71,7 +71,7 @@ class Inbox:
         return answer
 
 
-class Link:
+class CommandConnection:
     """A connected transport with an inbox subject for replies."""
 
     def __init__(self, transport: Transport, name: str, realm: str) -> None:
@@ -154,11 +154,11 @@ class Link:
         return answers
 
     @contextmanager
-    def _asked(self, subject: str, body: bytes, headers: Headers | None) -> Generator[Inbox]:
+    def _asked(self, subject: str, body: bytes, headers: Headers | None) -> Generator[ResponseQueue]:
         """Send a request, and queue its replies until the block ends."""
         self._requests += 1
         reply = f"{self._inbox}.{self._requests}"
-        inbox = Inbox()
+        inbox = ResponseQueue()
         subscription = self.transport.subscribe(reply, inbox.put)
         try:
             self.transport.send(subject, body, reply, headers)
@@ -197,7 +197,9 @@ def link_watcher() -> LinkWatcher:
 
 
 @asynccontextmanager
-async def linked(url: str | None, realm: str, identity: NodeIdentity | None = None) -> AsyncGenerator[Link]:
+async def linked(
+    url: str | None, realm: str, identity: NodeIdentity | None = None
+) -> AsyncGenerator[CommandConnection]:
     """Connect to a broker for the duration of the block. Report lost and restored connections on standard error.
 
     Args:
@@ -213,7 +215,7 @@ async def linked(url: str | None, realm: str, identity: NodeIdentity | None = No
     transport = identity.connection(url) if identity else open_transport(url, name=name)
     if identity is not None:
         name = f"{identity.node}.{name}"  # The broker delivers only subjects under the identity's node name.
-    link = Link(transport, name, realm)
+    link = CommandConnection(transport, name, realm)
     await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
     try:
         yield link

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, cast
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
+class ServiceEndpoint:
     """A request endpoint of a service.
 
     Attributes:
@@ -56,7 +56,7 @@ class Service:
     node: str = ""
     state: str = ""
     description: str = ""
-    endpoints: tuple[Endpoint, ...] = ()
+    endpoints: tuple[ServiceEndpoint, ...] = ()
     behaviors: Mapping[str, str] = field(default_factory=dict[str, str])
     policies: Mapping[str, str] = field(default_factory=dict[str, str])
     handled: int = 0
@@ -71,7 +71,7 @@ class Service:
         return max(0.0, (now - self.started).total_seconds()) if self.started else None
 
 
-class Told(NamedTuple):
+class ReplyOrigin(NamedTuple):
     """The sender of a discovery reply.
 
     `epoch` identifies the lifetime of its node. `agents` is the number of agents on that node that reply to the same
@@ -85,12 +85,12 @@ class Told(NamedTuple):
     agents: int
 
 
-def read_told(answer: bytes) -> Told:
+def read_reply_origin(answer: bytes) -> ReplyOrigin:
     """Identify the sender of a reply. Missing fields are empty."""
     body = _object(answer)
     metadata = _mapping(body, "metadata")
     realm, node, epoch = (_text(metadata, key) for key in ("realm", "node", "epoch"))
-    return Told(_text(body, "id"), realm, node, epoch, _whole(_text(metadata, "agents")))
+    return ReplyOrigin(_text(body, "id"), realm, node, epoch, _whole(_text(metadata, "agents")))
 
 
 def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[Service]:
@@ -130,9 +130,9 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
     )
 
 
-def _endpoint(body: Mapping[str, Any], service: Mapping[str, Any], told: Mapping[str, Any]) -> Endpoint:
+def _endpoint(body: Mapping[str, Any], service: Mapping[str, Any], told: Mapping[str, Any]) -> ServiceEndpoint:
     metadata = _mapping(body, "metadata")
-    return Endpoint(
+    return ServiceEndpoint(
         name=_text(body, "name"),
         subject=_text(body, "subject"),
         request=_text(metadata, "request"),
@@ -201,7 +201,7 @@ def _moment(text: str) -> datetime | None:
 
 
 @dataclass(slots=True)
-class Roll:
+class NodeReplies:
     """The agents of one node process that have replied, by ID, and the number of agents that it hosts."""
 
     realm: str
@@ -223,15 +223,15 @@ class Census:
     """
 
     def __init__(self) -> None:
-        self.rolls: dict[tuple[str, str, str], Roll] = {}
+        self.rolls: dict[tuple[str, str, str], NodeReplies] = {}
         self._incomplete: set[tuple[str, str, str]] = set()
 
     def add(self, body: bytes) -> None:
         """Count a ``$SRV`` reply from any framework."""
-        told = read_told(body)
+        told = read_reply_origin(body)
         if told.agents:
             key = told.realm, told.node, told.epoch
-            roll = self.rolls.setdefault(key, Roll(told.realm, told.node))
+            roll = self.rolls.setdefault(key, NodeReplies(told.realm, told.node))
             roll.agents = max(roll.agents, told.agents)
             roll.answered.add(told.id)
             (self._incomplete.add if roll.missing else self._incomplete.discard)(key)
@@ -244,7 +244,7 @@ class Census:
 
 def gaps(censuses: Iterable[Census], realm: str | None) -> list[str]:
     """Return one line for each node with missing replies, optionally only for one realm."""
-    worst: dict[tuple[str, str, str], Roll] = {}
+    worst: dict[tuple[str, str, str], NodeReplies] = {}
     for census in censuses:
         for key, roll in census.rolls.items():
             if realm in (None, roll.realm) and roll.missing > (worst[key].missing if key in worst else 0):

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Signature:
+class SignatureStatus:
     """The result of checking a frame's signature.
 
     Attributes:
@@ -46,10 +46,10 @@ class Signature:
         return f"REFUSED ({self.why})" if self.why else self.state.upper()
 
 
-UNSIGNED = Signature(state="unsigned")
+UNSIGNED = SignatureStatus(state="unsigned")
 
 
-class Onlooker:
+class CapturedFrameVerifier:
     """Verifies captured frames with the realm keys that an identity holds."""
 
     def __init__(self, identity: Identity) -> None:
@@ -58,7 +58,7 @@ class Onlooker:
         self._held = identity.credentials
         self._guard = self._made()
 
-    def look(self, subject: str, body: bytes, reply: str, at_s: float) -> tuple[bytes, Signature]:
+    def look(self, subject: str, body: bytes, reply: str, at_s: float) -> tuple[bytes, SignatureStatus]:
         """Return the inner frame, if it can be extracted, and the result of the signature check.
 
         Args:
@@ -84,8 +84,8 @@ class Onlooker:
                 raise Unauthorized(f"a frame signed by {opened.source!r} claims to be from another sender")
             signer = decode_enrolment(header.enrolment[SIGNATURE_BYTES:])
         except (Unauthorized, SchemaMismatch) as error:
-            return inner, Signature(state="refused", why=str(error))
-        return inner, Signature(state="verified", node=signer.node, role=signer.role, key=public_nkey(signer.key))
+            return inner, SignatureStatus(state="refused", why=str(error))
+        return inner, SignatureStatus(state="verified", node=signer.node, role=signer.role, key=public_nkey(signer.key))
 
     def _made(self) -> Guard:
         held = self._held

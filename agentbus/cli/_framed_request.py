@@ -34,7 +34,7 @@ Agents of earlier releases send no heartbeats. They get more than 5 s to reply o
 """
 
 
-class Asker(Node):
+class RequesterNode(Node):
     """The node from which a command sends requests. It reports a lost connection on standard error.
 
     Args:
@@ -60,10 +60,10 @@ class _Request(StreamingCall):
 
 
 @asynccontextmanager
-async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[Asker]:
+async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[RequesterNode]:
     """Run a requester node for the duration of the block. Raises the errors of `Node.start`."""
     logs.configure("error")
-    node = Asker(arguments, name)
+    node = RequesterNode(arguments, name)
     await node.start(timeout_s=connect_s(node.transport))
     try:
         yield node
@@ -72,7 +72,7 @@ async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[Asker]
 
 
 async def parts_of(
-    node: Asker, request: Message, reply: type[Message], agent: str, where: str, timeout_s: float
+    node: RequesterNode, request: Message, reply: type[Message], agent: str, where: str, timeout_s: float
 ) -> AsyncGenerator[Message]:
     """Yield the chunks of the reply. A plain reply is one chunk. Closing the generator cancels the agent's work.
 

@@ -25,7 +25,7 @@ from agentbus.transports._interface import Headers
 from ._types._registry import KnownTypes
 
 if TYPE_CHECKING:
-    from ._frame_signatures import Signature
+    from ._frame_signatures import SignatureStatus
 
 
 Field = tuple[int, str, int | float | str]
@@ -114,7 +114,7 @@ _TYPE_AT = {"ev": 2, "log": 2, "dead": 2, "to": 3, "any": 2, "all": 2}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class DecodedMessage:
     """One captured message, decoded as far as possible.
 
     Attributes:
@@ -144,7 +144,7 @@ class Seen:
     note: str = ""
     body: bytes = b""
     headers: Mapping[str, str] | None = None
-    signature: Signature | None = None
+    signature: SignatureStatus | None = None
 
     def as_json(self) -> dict[str, Any]:
         """Return all available fields for JSON output."""
@@ -191,8 +191,8 @@ def open_body(
     reply: str,
     headers: Headers | None,
     known: KnownTypes,
-    look: Callable[[str, bytes, str], tuple[bytes, Signature]] | None = None,
-) -> list[Seen]:
+    look: Callable[[str, bytes, str], tuple[bytes, SignatureStatus]] | None = None,
+) -> list[DecodedMessage]:
     """Decode the messages in a received body. Invalid input never raises an exception.
 
     Args:
@@ -208,7 +208,7 @@ def open_body(
     return [replace(seen, signature=signature) for seen in _opened(subject, inner, reply, headers, known)]
 
 
-def _opened(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[Seen]:
+def _opened(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[DecodedMessage]:
     if body[:2] == SEALED:
         return [_undecoded(subject, "a sealed frame", body, reply=reply, headers=headers)]
     if body[:2] == PLAIN:
@@ -225,7 +225,7 @@ def type_in(subject: str) -> str:
     return type_name(tokens[at]) if 0 < at < len(tokens) else ""
 
 
-def _frame(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[Seen]:
+def _frame(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> list[DecodedMessage]:
     try:
         frame = decode_frame(body[2:])
     except SchemaMismatch as error:
@@ -233,10 +233,12 @@ def _frame(subject: str, body: bytes, reply: str, headers: Headers | None, known
     return [_framed(frame, index, subject, reply, headers, known) for index in range(len(frame.payloads))]
 
 
-def _framed(frame: Frame, index: int, subject: str, reply: str, headers: Headers | None, known: KnownTypes) -> Seen:
+def _framed(
+    frame: Frame, index: int, subject: str, reply: str, headers: Headers | None, known: KnownTypes
+) -> DecodedMessage:
     payload = frame.payloads[index]
     part = frame.parts[index] if frame.parts else None
-    seen = Seen(
+    seen = DecodedMessage(
         subject=subject,
         source=frame.sources[index] if frame.sources else frame.source,
         id=str(frame.message_id(index)),
@@ -253,7 +255,7 @@ def _framed(frame: Frame, index: int, subject: str, reply: str, headers: Headers
     return seen
 
 
-def _foreign(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> Seen:
+def _foreign(subject: str, body: bytes, reply: str, headers: Headers | None, known: KnownTypes) -> DecodedMessage:
     kind = type_in(subject)
     said: dict[str, Any] = {"type": kind}
     text = as_text(body)
@@ -262,7 +264,7 @@ def _foreign(subject: str, body: bytes, reply: str, headers: Headers | None, kno
     else:
         said = _decoded(kind, body, known)
     part, parts = (_number(header(headers or {}, name)) for name in (PART, PARTS))
-    return Seen(subject=subject, reply=reply, body=body, headers=headers, part=part or 0, parts=parts, **said)
+    return DecodedMessage(subject=subject, reply=reply, body=body, headers=headers, part=part or 0, parts=parts, **said)
 
 
 def _number(text: str) -> int | None:
@@ -283,8 +285,8 @@ def _unknown(kind: str, payload: bytes) -> dict[str, Any]:
     return {"type": kind, "note": note, "fields": fields_of(payload)}
 
 
-def _undecoded(subject: str, note: str, body: bytes, *, reply: str, headers: Headers | None) -> Seen:
-    return Seen(subject=subject, type="", note=note, body=body, reply=reply, headers=headers)
+def _undecoded(subject: str, note: str, body: bytes, *, reply: str, headers: Headers | None) -> DecodedMessage:
+    return DecodedMessage(subject=subject, type="", note=note, body=body, reply=reply, headers=headers)
 
 
 def as_text(body: bytes) -> object:

@@ -96,7 +96,7 @@ def _filtered(columns: Sequence[str], row: Sequence[str]) -> list[str]:
     ]
 
 
-class Screen:
+class LiveTable:
     """Shows a table repeatedly. On a terminal, each table replaces the previous one.
 
     Args:

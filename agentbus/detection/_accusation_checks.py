@@ -15,7 +15,7 @@ from ._config import DetectionConfig
 from .verdicts._model import Case, Finding, Reproduce
 
 
-class Said(Protocol):
+class FindingLike(Protocol):
     """A finding from any package: an enum whose value is ``"confirmed"``, ``"denied"`` or ``"unknown"``."""
 
     @property
@@ -25,7 +25,7 @@ class Said(Protocol):
 class Reproducer(Protocol):
     """Checks an accusation against what this node can observe itself."""
 
-    def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Coroutine[Any, Any, Said]:
+    def reproduce(self, kind: str, accused: PeerId, evidence: str) -> Coroutine[Any, Any, FindingLike]:
         """Check the evidence, and return a `Finding` or an equivalent enum.
 
         Return `CONFIRMED` or `DENIED` only if the result is certain. An exception counts as `UNKNOWN`, and so does
@@ -34,7 +34,7 @@ class Reproducer(Protocol):
         ...
 
 
-class Reproductions:
+class AccusationChecker:
     """Runs a node's checks in round-robin order by accuser, so that no accuser can starve the others.
 
     Args:
@@ -108,7 +108,7 @@ class Reproductions:
         reproducer: Any = present(given) if isinstance(given, Agent) else given
         try:
             async with asyncio.timeout(self._config.reproduce_s):
-                said: Said = await reproducer.reproduce(case.kind, case.accused, case.evidence)
+                said: FindingLike = await reproducer.reproduce(case.kind, case.accused, case.evidence)
             return Finding(said.value)
         except TimeoutError:
             self._log.warning("reproduction took too long", kind=case.kind, evidence=case.evidence)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from ..peers import Peer, PeerId, PeerView
 
 
-class Living:
+class LiveAgents:
     """A `PeerView` that also maps each agent to its node. The map is rebuilt only after a change.
 
     Args:
@@ -21,9 +21,9 @@ class Living:
         self._nodes: Mapping[PeerId, str] = {}
 
     @classmethod
-    def of(cls, peers: PeerView) -> Living:
+    def of(cls, peers: PeerView) -> LiveAgents:
         """Wrap the view, unless it is already wrapped."""
-        return peers if isinstance(peers, Living) else cls(peers)
+        return peers if isinstance(peers, LiveAgents) else cls(peers)
 
     def alive(self) -> Sequence[Peer]:
         """See `PeerView.alive`."""

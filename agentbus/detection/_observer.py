@@ -10,7 +10,7 @@ from ..faults import SLOW
 from ..peers import PeerId
 from ._codec import LoadReport, Probe, ProbeEcho, from_report, to_report
 from .verdicts._model import Finding, Witness
-from .watch._load_reports import Loads
+from .watch._load_reports import LoadReporter
 from .watch._machine import Watch
 from .watch._model import LAG, REPLY, Gauges, Measured, Suspicion
 from .watch._rates import measured
@@ -21,7 +21,7 @@ MAX_PROBES = 1024
 """The maximum number of unanswered probes. The oldest are dropped."""
 
 
-class Observer:
+class LoadObserver:
     """Performs the I/O for `Watch`: it sends load reports and probes, and feeds in the measurements.
 
     Args:
@@ -38,7 +38,7 @@ class Observer:
         self._config = watch.config
         self._watch = watch
         self._activity = ctx.activity()
-        self._loads = Loads(watch.config.stale_s)
+        self._loads = LoadReporter(watch.config.stale_s)
         self._probes: dict[int, tuple[str, float]] = {}
         self._number = 0
         self._to_probe: list[str] = []

@@ -16,11 +16,11 @@ from ..agents._supervision import Supervision
 from ..errors import AgentBusError, NotConnected
 from ..faults import ERRING, LEFT_OUT, OVERLOADED, SILENT, SLOW, Fault
 from ..peers import Electorate, Peer, PeerId
-from ._accusation_checks import Reproducer, Reproductions
+from ._accusation_checks import AccusationChecker, Reproducer
 from ._codec import LoadReport, Probe, ProbeEcho, Scores, VoteMessage, from_vote, to_fault, to_vote
 from ._config import DetectionConfig
-from ._live_agents import Living
-from ._observer import Observer
+from ._live_agents import LiveAgents
+from ._observer import LoadObserver
 from ._shared_scores import Scored, SharedScores, Thresholds
 from .verdicts._machine import Quorum
 from .verdicts._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Witness
@@ -42,14 +42,14 @@ HEARD = 8_192
 
 
 @dataclass(slots=True)
-class Untold:
+class UndeliveredVerdict:
     """A published verdict that this node has not yet received, and will therefore publish again."""
 
     fault: Fault
     again_at: float = -inf
 
 
-class View(Living):
+class CachedAgentView(LiveAgents):
     """The live agents in the node's current peer view, cached for `FRESH_S`. The peer view itself may be replaced."""
 
     def __init__(self, ctx: Context) -> None:
@@ -118,11 +118,11 @@ class Detection(Agent):
         self._shared = SharedScores(self.config.scores, self.config.score_names)
         self._thresholds = thresholds or self._shared
         self._ctx: Context | None = None
-        self._view: View | None = None
+        self._view: CachedAgentView | None = None
         self._quorum: Quorum | None = None
-        self._observer: Observer | None = None
-        self._reproductions: Reproductions | None = None
-        self._untold: dict[tuple[str, PeerId], Untold] = {}
+        self._observer: LoadObserver | None = None
+        self._reproductions: AccusationChecker | None = None
+        self._untold: dict[tuple[str, PeerId], UndeliveredVerdict] = {}
         self._ticked: float | None = None
         self._scores_at = 0.0
 
@@ -177,14 +177,14 @@ class Detection(Agent):
         self._ctx = ctx
         self._electorate = self._electorate or ctx.electorate
         me = Witness(PeerId(self.speaks_for or ctx.me, ctx.epoch), ctx.node)
-        self._view = view = View(ctx)
+        self._view = view = CachedAgentView(ctx)
         reproducers = self._given
         if self.config.watch is not None:
             watch = Watch(ctx.node, view, self.config.watch)
-            self._observer = observer = Observer(ctx, me, self._gauges, watch)
+            self._observer = observer = LoadObserver(ctx, me, self._gauges, watch)
             reproducers = {**dict.fromkeys(WATCHED, observer), **self._given}
         self._quorum = quorum = Quorum(me, view, self.config.verdicts)
-        self._reproductions = Reproductions(
+        self._reproductions = AccusationChecker(
             reproducers, self.config, ctx.log, lambda case: quorum.needed(case, ctx.now()), self._found
         )
 
@@ -308,7 +308,7 @@ class Detection(Agent):
                     verdict = effect.verdict
                     ctx.log.warning("convicted", fault=verdict.kind, peer=str(verdict.agent), why=verdict.reason)
                     if len(self._untold) < MAX_UNTOLD:
-                        self._untold[verdict.kind, verdict.agent] = Untold(to_fault(verdict))
+                        self._untold[verdict.kind, verdict.agent] = UndeliveredVerdict(to_fault(verdict))
                     await self._tell_verdicts(ctx.now())
                 case Reproduce():
                     refused = self._reproductions.ask(effect) if self._reproductions else effect.case

@@ -40,14 +40,14 @@ _Key = tuple[str, str]
 
 
 @dataclass(slots=True)
-class _Turn:
+class _PendingAction:
     perform: Perform
     order: list[str]
     due_s: float
     asked: int = 0
 
 
-class Turns:
+class ActionFailover:
     """Tracks the actions that this node or another node still has to perform.
 
     Args:
@@ -58,7 +58,7 @@ class Turns:
     def __init__(self, me: str, config: HealingConfig) -> None:
         self._me = me
         self._config = config
-        self._open: dict[_Key, _Turn] = {}
+        self._open: dict[_Key, _PendingAction] = {}
         self._early: dict[_Key, tuple[str, float]] = {}
 
     def open(self, perform: Perform, order: list[str], now: float) -> None:
@@ -66,7 +66,7 @@ class Turns:
         key = perform.trouble.id, perform.action.name
         if key in self._open or self._me not in order:
             return
-        turn = _Turn(perform, order, now + order.index(self._me) * self._config.turn_s)
+        turn = _PendingAction(perform, order, now + order.index(self._me) * self._config.turn_s)
         self._open[key] = turn
         if len(self._open) > MAX_TURNS:
             del self._open[next(iter(self._open))]
@@ -85,13 +85,13 @@ class Turns:
         elif by in turn.order and turn.order.index(by) * self._config.turn_s <= self._waited_s(turn, now):
             self._done(key, turn, now)
 
-    def _waited_s(self, turn: _Turn, now: float) -> float:
+    def _waited_s(self, turn: _PendingAction, now: float) -> float:
         """Return the seconds since the fault arrived, plus one turn, because other nodes may have received it
         earlier.
         """
         return now - turn.perform.heard_s + self._config.turn_s
 
-    def _done(self, key: _Key, turn: _Turn, now: float) -> None:
+    def _done(self, key: _Key, turn: _PendingAction, now: float) -> None:
         if isinstance(turn.perform.action, Restart):
             turn.due_s = now + self._config.restart_s + turn.order.index(self._me) * self._config.turn_s
         else:

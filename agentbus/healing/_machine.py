@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 
 from ..faults import FAILED
 from ..peers import Standing
-from ._action_failover import Turns, least_loaded, rendezvous
+from ._action_failover import ActionFailover, least_loaded, rendezvous
 from ._config import HealingConfig
 from ._fault_knowledge import Knowledge, Known
 from ._model import (
@@ -57,8 +57,8 @@ from ._model import (
     why,
 )
 from ._policy import Policy
-from ._quorum import Voices
-from ._rate_limits import Limits
+from ._quorum import ReportQuorum
+from ._rate_limits import ActionRateLimiter
 
 REQUESTED = "requested"
 """The outcome of a restart or a re-hosting that was requested."""
@@ -99,9 +99,9 @@ class HealingMachine:
         self.knowledge = knowledge
         self.config: HealingConfig = knowledge.config
         self._load = load
-        self._limits = Limits(self.config)
-        self._turns = Turns(me, self.config)
-        self._voices = Voices(self.config)
+        self._limits = ActionRateLimiter(self.config)
+        self._turns = ActionFailover(me, self.config)
+        self._voices = ReportQuorum(self.config)
         self._heard: dict[str, float] = {}
         self._deferred: dict[str, _Deferred] = {}
         self._restarting: dict[str, tuple[int, float]] = {}

@@ -17,7 +17,7 @@ MAX_VOICES = 64
 _Key = tuple[str, str, int, Standing]
 
 
-class Voices:
+class ReportQuorum:
     """Tracks which nodes have reported each standing."""
 
     def __init__(self, config: HealingConfig) -> None:

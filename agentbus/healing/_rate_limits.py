@@ -10,7 +10,7 @@ from ._model import Trouble
 MAX_KEYS = 4096
 
 
-class Limits:
+class ActionRateLimiter:
     """Limits the disruptive actions, which are quarantines, restarts and re-hostings."""
 
     def __init__(self, config: HealingConfig) -> None:

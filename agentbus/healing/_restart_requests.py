@@ -25,7 +25,7 @@ MAX_PENDING = 64
 """The maximum number of requests that wait until this node learns of the fault."""
 
 
-class Host(Protocol):
+class RequestHost(Protocol):
     """The part of `Healer` that the request handler needs."""
 
     config: HealingConfig
@@ -46,7 +46,7 @@ class Host(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class _Pending:
+class _UnconfirmedRequest:
     action: str
     agent: str
     trouble: Trouble
@@ -55,13 +55,13 @@ class _Pending:
     until_s: float
 
 
-class Hosting:
+class RestartRequestHandler:
     """Holds restart and re-host requests until the fault is confirmed, and then calls the application."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: RequestHost) -> None:
         self._host = host
         self._done: dict[str, float] = {}
-        self._pending: dict[str, _Pending] = {}
+        self._pending: dict[str, _UnconfirmedRequest] = {}
 
     async def restart(self, request: RestartRequest, ctx: Context) -> None:
         """Accept a request to restart this node or one of its agents. The caller has verified the sender."""
@@ -89,7 +89,7 @@ class Hosting:
         if len(self._pending) >= MAX_PENDING:
             return
         until_s = ctx.now() + self._host.config.turn_s
-        asked = _Pending(action, request.agent, trouble, request.by, request.by_epoch, until_s)
+        asked = _UnconfirmedRequest(action, request.agent, trouble, request.by, request.by_epoch, until_s)
         self._pending.setdefault(key, asked)
         await self.look(ctx)
 
@@ -107,7 +107,7 @@ class Hosting:
                 refused = f"refused: {unknown if by_peer else 'the requester is unknown'}"
                 await self._answer(asked.action, asked.trouble, refused, ctx)
 
-    async def _do(self, asked: _Pending, ctx: Context) -> None:
+    async def _do(self, asked: _UnconfirmedRequest, ctx: Context) -> None:
         trouble, restart, rehost = asked.trouble, self._host.on_restart, self._host.on_rehost
         if asked.action == "restart" and restart is not None:
             # Log first, because the callback may end the process.

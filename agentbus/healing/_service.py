@@ -61,7 +61,7 @@ from ._model import (
     Trouble,
 )
 from ._policy import Policy
-from ._restart_requests import Hosting
+from ._restart_requests import RestartRequestHandler
 
 WAITING = 1024
 """The maximum number of buffered log entries. Beyond it, the oldest are dropped and counted."""
@@ -69,7 +69,7 @@ FIRST_RETRY_S = 0.5
 LAST_RETRY_S = 10.0
 
 
-class Journal:
+class HealingLogBuffer:
     """A bounded queue of healing log entries, with backoff while the stream is unavailable."""
 
     def __init__(self) -> None:
@@ -161,9 +161,9 @@ class Healer(Agent):
         self._electorate = electorate
         self._knowledge = Knowledge(self.config)
         self._machine = HealingMachine("", self._policy, self._knowledge, load)
-        self._journal = Journal()
+        self._journal = HealingLogBuffer()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._hosting = Hosting(self)
+        self._hosting = RestartRequestHandler(self)
         self._answered: set[str] = set()
         self._pulls = 0
         self._next_pull_s = 0.0

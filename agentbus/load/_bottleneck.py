@@ -96,7 +96,7 @@ def signs_of(due: int, sent: int, generators: Sequence[GeneratorStrain]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Backlog:
+class EventBacklog:
     """The backlog of the agents at the end of an event test.
 
     Attributes:
@@ -111,7 +111,7 @@ class Backlog:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Signs:
+class LoadSymptoms:
     """The observations from which the bottleneck of a test of remote agents is inferred.
 
     Attributes:
@@ -138,7 +138,7 @@ class Signs:
     open: int = 0
     dropped: int = 0
     quarters_s: tuple[float, float] = (0.0, 0.0)
-    events: Backlog | None = None
+    events: EventBacklog | None = None
 
     @property
     def fell_behind(self) -> bool:
@@ -167,7 +167,7 @@ class Signs:
         return self.scheduled and last_s > max(GROWN_S, GROWN * first_s)
 
 
-def judge(signs: Signs) -> Limit:
+def judge(signs: LoadSymptoms) -> Limit:
     """Identify the bottleneck of a test."""
     one = signs.generator
     held = not signs.scheduled or signs.sent < KEPT * signs.due or one.waiting

@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from ..agents._sender_base import TIMEOUT_S
 from ..errors import AgentBusError
 from ..runtime._node import Node
-from ._generator import LATER, Generator, Sending
-from ._subscriber_statistics import Heard, Hearers
+from ._generator import LATER, Generator, ScheduledMessage
+from ._subscriber_statistics import SubscriberCounts, SubscriberTracker
 from ._targets import Messages, Target
 
 CATCH_UP_S = 30.0
@@ -28,7 +28,7 @@ CONFIRM_S = 10.0
 """Seconds that the broker gets to confirm the last events."""
 
 
-class Look:
+class StatisticsPoller:
     """Polls the statistics of the subscribers. All tests of one command share one poller.
 
     Args:
@@ -38,11 +38,11 @@ class Look:
         last: the latest statistics that were not empty.
     """
 
-    def __init__(self, ask: Callable[[Collection[str]], Awaitable[Sequence[Heard]]]) -> None:
+    def __init__(self, ask: Callable[[Collection[str]], Awaitable[Sequence[SubscriberCounts]]]) -> None:
         self._ask = ask
-        self.last: Sequence[Heard] = ()
+        self.last: Sequence[SubscriberCounts] = ()
 
-    async def now(self, stop: asyncio.Event | None = None) -> Sequence[Heard]:
+    async def now(self, stop: asyncio.Event | None = None) -> Sequence[SubscriberCounts]:
         """Poll the statistics. Wait for the subscribers that replied last time, unless `stop` is set."""
         asking = asyncio.ensure_future(self._ask([heard.node for heard in self.last]))
         stopping = asyncio.ensure_future((stop or asyncio.Event()).wait())
@@ -68,20 +68,24 @@ class _Events(Target[Message]):
 
     answered = False
 
-    def __init__(self, node: Node, messages: Messages[Message], topic: str, look: Look, timeout_s: float) -> None:
+    def __init__(
+        self, node: Node, messages: Messages[Message], topic: str, look: StatisticsPoller, timeout_s: float
+    ) -> None:
         super().__init__(node, messages)
         self._topic = topic
         self._look = look
         self._timeout_s = timeout_s
-        self._hearers = Hearers(())
+        self._hearers = SubscriberTracker(())
         self._generator: Generator | None = None
 
     @abstractmethod
-    async def act(self, sending: Sending) -> float | None: ...
+    async def act(self, sending: ScheduledMessage) -> float | None: ...
 
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
-        self._hearers = Hearers(await self._look.now() or self._look.last)  # They may have stopped since the last test.
+        self._hearers = SubscriberTracker(
+            await self._look.now() or self._look.last
+        )  # They may have stopped since the last test.
 
     async def end(self, stop: asyncio.Event) -> None:
         """Wait until the agents have handled all events, or have made no progress for `timeout_s`."""
@@ -119,7 +123,7 @@ class _Events(Target[Message]):
         return {"handled": handled, "dropped by full mailboxes": self.dropped, "agents behind, s": self.behind_s}
 
 
-class Events(_Events):
+class LiveEvents(_Events):
     """Sends live events to a topic or to one agent. The latency ends when the broker has received the event."""
 
     what = "events"
@@ -127,11 +131,17 @@ class Events(_Events):
     inline = True
 
     def __init__(
-        self, node: Node, messages: Messages[Message], topic: str, look: Look, timeout_s: float, agent: str = ""
+        self,
+        node: Node,
+        messages: Messages[Message],
+        topic: str,
+        look: StatisticsPoller,
+        timeout_s: float,
+        agent: str = "",
     ) -> None:
         super().__init__(node, messages, topic, look, timeout_s)
         self._agent = agent
-        self._sent: list[Sending] = []
+        self._sent: list[ScheduledMessage] = []
         self._news = asyncio.Event()
         self._ending = False
         self._task: asyncio.Task[None] | None = None
@@ -148,7 +158,7 @@ class Events(_Events):
         self._task.cancel()
         await super().end(stop)
 
-    async def act(self, sending: Sending) -> float:
+    async def act(self, sending: ScheduledMessage) -> float:
         message = self.messages(sending.number)
         if self._agent:
             await self.node.send(message, to=self._agent)
@@ -181,7 +191,7 @@ class DurableEvents(_Events):
     what = "durable events"
     measured = "the stream has the event"
 
-    async def act(self, sending: Sending) -> None:
+    async def act(self, sending: ScheduledMessage) -> None:
         message = self.messages(sending.number)
         if self._timeout_s == TIMEOUT_S:  # Publishing without options is faster.
             await self.node.publish(message, topic=self._topic, durable=True)

@@ -12,13 +12,13 @@ from typing import Any, NamedTuple
 from ..errors import AgentBusError
 from ._bottleneck import GeneratorStrain
 from ._latency import Latencies
-from ._latency_timeline import Timeline
-from ._rates import Rate
-from ._samplers import Strain
+from ._latency_timeline import LatencyTimeline
+from ._rates import SendRate
+from ._samplers import CpuSampler
 from ._schedule import as_fast_as_possible, by_schedule
 
 
-class Sending(NamedTuple):
+class ScheduledMessage(NamedTuple):
     """A message that is being sent.
 
     Attributes:
@@ -33,7 +33,7 @@ class Sending(NamedTuple):
 
 RECENT = 10_000
 LATER = -1.0
-Act = Callable[[Sending], Coroutine[Any, Any, float | None]]
+Act = Callable[[ScheduledMessage], Coroutine[Any, Any, float | None]]
 """Sends a message and returns once it has succeeded.
 
 The result is the completion time if that was earlier than the return. `LATER` means that the outcome will be reported
@@ -79,7 +79,7 @@ class Generator:
         self.since_sent = Latencies()
         self.lags = Latencies()
         self.loop_lags = Latencies()
-        self.timeline = Timeline()
+        self.timeline = LatencyTimeline()
         self.waited_s = self.took_s = 0.0
         self.strain = GeneratorStrain(processor=0.0, loop_lag_s=0.0, send_lag_s=0.0, waited_s=0.0, took_s=0.0)
         self.start_s = self.last_s = self.until_s = time.monotonic()
@@ -97,7 +97,7 @@ class Generator:
         """The number of messages in flight."""
         return self.sent - self.answered - self.failures.total()
 
-    async def run(self, rate: Rate | float, start_s: float, *, inline: bool = False) -> None:
+    async def run(self, rate: SendRate | float, start_s: float, *, inline: bool = False) -> None:
         """Send from `start_s` on the monotonic clock until the sending time is over. Then call `finish`.
 
         Args:
@@ -105,10 +105,10 @@ class Generator:
             inline: whether to send sequentially. This suits events, which do not wait for a reply.
         """
         self.start_s = start_s
-        self.until_s = start_s + (rate.duration_s if isinstance(rate, Rate) else rate)
-        async with Strain() as strain:
+        self.until_s = start_s + (rate.duration_s if isinstance(rate, SendRate) else rate)
+        async with CpuSampler() as strain:
             try:
-                if isinstance(rate, Rate):
+                if isinstance(rate, SendRate):
                     self.due = rate.due
                     await by_schedule(self._one if inline else self._spawned, rate, start_s=start_s)
                 else:
@@ -159,7 +159,7 @@ class Generator:
     async def _one(self, number: int, due_s: float) -> None:
         if self._before is not None:
             self._before()
-        sending = Sending(number, due_s, time.monotonic())
+        sending = ScheduledMessage(number, due_s, time.monotonic())
         self.lags.add(sending.sent_s - due_s)
         self.sent += 1
         try:
@@ -172,7 +172,7 @@ class Generator:
         elif ended_s != LATER:
             self.ended(sending, ended_s or time.monotonic())
 
-    def ended(self, sending: Sending, now: float) -> None:
+    def ended(self, sending: ScheduledMessage, now: float) -> None:
         """Record a successful message."""
         latency_s = now - sending.due_s
         self.answered += 1
@@ -183,7 +183,7 @@ class Generator:
         self.since_sent.add(now - sending.sent_s)
         self.timeline.add(sending.due_s - self.start_s, latency_s)
 
-    def failed(self, sending: Sending, error: AgentBusError) -> None:
+    def failed(self, sending: ScheduledMessage, error: AgentBusError) -> None:
         """Record a failed message."""
         kind = type(error).__name__
         self.failures[kind] += 1

@@ -28,7 +28,7 @@ class Moment(NamedTuple):
     high_s: float
 
 
-class Timeline:
+class LatencyTimeline:
     """Latencies, grouped by the second in which each message was due."""
 
     def __init__(self) -> None:

@@ -11,12 +11,12 @@ from typing import Any
 
 from ..errors import AgentBusError
 from ._bottleneck import KEPT, LINK, REFUSALS
-from ._generator import Sending
-from ._rate_search import Search, messages_for
+from ._generator import ScheduledMessage
+from ._rate_search import RateSearch, messages_for
 from ._rates import steady
-from ._result import Found
+from ._result import LoadResult
 from ._targets import Target
-from ._test_run import Plan, Progress, trial
+from ._test_run import LoadPlan, Progress, trial
 from ._thresholds import Condition
 
 GUESS_S = 1.0
@@ -45,7 +45,7 @@ QUICK = 3
 
 
 @dataclass(slots=True)
-class Finding:
+class MaxRateResult:
     """The result of a search for the highest rate.
 
     Attributes:
@@ -61,12 +61,12 @@ class Finding:
     """
 
     limit: Condition
-    held: Found | None = None
+    held: LoadResult | None = None
     failures: int = 0
     spoiled: int = 0
-    broke: Found | None = None
+    broke: LoadResult | None = None
     alone_s: float = 0.0
-    guess: Found | None = None
+    guess: LoadResult | None = None
     interrupted: bool = False
     obstacle: str = ""
 
@@ -76,13 +76,13 @@ class Finding:
         return self.held.rate if self.held is not None else 0.0
 
 
-Begin = Callable[[Plan], None]
+Begin = Callable[[LoadPlan], None]
 """Called before each test."""
-Step = Callable[[Found, bool], None]
+Step = Callable[[LoadResult, bool], None]
 """Called after each test, with its result and whether it met the limit."""
 
 
-class Finder:
+class MaxRateRunner:
     """Runs tests at the rates that the search chooses, and lets the agents recover between the tests.
 
     Args:
@@ -100,7 +100,7 @@ class Finder:
         self,
         make: Callable[[], Target[Any]],
         limit: Condition,
-        plan: Plan,
+        plan: LoadPlan,
         names: Mapping[int, str],
         stop: asyncio.Event,
         begin: Begin,
@@ -116,12 +116,12 @@ class Finder:
         self._progress = progress
         self._tell = tell
 
-    async def find(self, first: float | None = None) -> Finding:
+    async def find(self, first: float | None = None) -> MaxRateResult:
         """Search from the rate `first`. With None, estimate the first rate with an initial test."""
-        finding = Finding(self._limit)
+        finding = MaxRateResult(self._limit)
         if first is None:
             first = await self._guess(finding)
-        search = Search(first, first * LOWEST) if first else None
+        search = RateSearch(first, first * LOWEST) if first else None
         while search and search.rate is not None and not (finding.alone_s or finding.obstacle or self._stop.is_set()):
             rate = search.rate
             found = await self._step(rate)
@@ -146,12 +146,12 @@ class Finder:
         finding.interrupted = self._stop.is_set()
         return finding
 
-    def _holds(self, found: Found) -> bool:
+    def _holds(self, found: LoadResult) -> bool:
         """Return whether the agents met the limit at the requested rate."""
         one, limit = found.generator, self._limit
         return found.at(limit.percentile) <= limit.value >= found.target.behind_s and one.sent >= KEPT * one.due
 
-    async def _guess(self, finding: Finding) -> float:
+    async def _guess(self, finding: MaxRateResult) -> float:
         """Estimate the first rate. Return 0 if no message succeeds."""
         target = self._make()
         if not target.answered:
@@ -162,7 +162,7 @@ class Finder:
         finding.guess = await trial(target, plan, self._names, self._stop, self._progress)
         return SHARE * finding.guess.rate
 
-    async def _guess_events(self, finding: Finding) -> float:
+    async def _guess_events(self, finding: MaxRateResult) -> float:
         """Estimate the first rate for events. The rate rises in steps, so that no test leaves a long backlog."""
         for rate in GUESSES_OF_EVENTS:
             plan = replace(self._plan, rate=steady(rate, GUESS_S), duration_s=GUESS_S)
@@ -175,7 +175,7 @@ class Finder:
                 return SHARE * found.succeeded / (GUESS_S + found.target.behind_s)
         return GUESSES_OF_EVENTS[-1]
 
-    async def _step(self, rate: float) -> Found:
+    async def _step(self, rate: float) -> LoadResult:
         percentile = self._limit.percentile
         duration_s = max(self._plan.duration_s, messages_for(percentile) / rate)
         paced = steady(rate, duration_s)
@@ -190,7 +190,7 @@ class Finder:
         self._begin(plan)
         return await trial(self._make(), plan, self._names, self._stop, self._progress)
 
-    async def _settle(self, found: Found) -> str:
+    async def _settle(self, found: LoadResult) -> str:
         """Wait until the agents respond quickly again, so that the next test starts without a backlog.
 
         Agents may still be working on requests that the generator has given up. Returns the reason why the search
@@ -235,7 +235,7 @@ async def _one(target: Target[Any]) -> tuple[float, str]:
     """Send one message. Return its latency, and the error type if it failed."""
     began_s, error = time.monotonic(), ""
     try:
-        ended_s = await target.act(Sending(0, began_s, began_s))
+        ended_s = await target.act(ScheduledMessage(0, began_s, began_s))
     except AgentBusError as failed:
         ended_s, error = None, type(failed).__name__
     return (ended_s or time.monotonic()) - began_s, error

@@ -28,7 +28,7 @@ def messages_for(percentile: float) -> int:
     return max(100, ceil(round(BEYOND / share, 6)))
 
 
-class Search:
+class RateSearch:
     """Chooses the next rate to test.
 
     Args:

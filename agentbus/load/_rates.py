@@ -10,7 +10,7 @@ _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(k?)(?:/s)?")
 
 
 @dataclass(frozen=True, slots=True)
-class Rate:
+class SendRate:
     """A rate in messages per second, which changes linearly from `first` to `last`.
 
     Attributes:
@@ -41,9 +41,9 @@ class Rate:
         return self.first + (self.last - self.first) * share
 
 
-def steady(rate: float, duration_s: float) -> Rate:
+def steady(rate: float, duration_s: float) -> SendRate:
     """Return a constant rate."""
-    return Rate(rate, rate, duration_s)
+    return SendRate(rate, rate, duration_s)
 
 
 def shown(rate: float) -> str:

@@ -13,9 +13,9 @@ from rich.text import Text
 from ..observability._terminal import printable
 from . import _chart as chart
 from ._latency import PERCENTILES, Latencies
-from ._max_rate_runner import Finding
+from ._max_rate_runner import MaxRateResult
 from ._rates import shown
-from ._result import Found
+from ._result import LoadResult
 from ._thresholds import Condition
 
 
@@ -38,7 +38,7 @@ def latencies(since_due: Latencies, since_sent: Latencies | None, *, more: dict[
     return table
 
 
-def show(console: Console, found: Found, *, judged: bool = True) -> None:
+def show(console: Console, found: LoadResult, *, judged: bool = True) -> None:
     """Print the results of a test. If `judged` is true, also name the bottleneck."""
     one, target = found.generator, found.target
     tables = [latencies(one.since_due, one.since_sent if found.scheduled else None, more=target.more)]
@@ -52,7 +52,7 @@ def show(console: Console, found: Found, *, judged: bool = True) -> None:
         console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
 
 
-def _nodes(found: Found) -> Table:
+def _nodes(found: LoadResult) -> Table:
     table = Table("node", "answered" if found.target.answered else "handled", "share", "failed")
     total = sum(good for good, _ in found.nodes.values())
     for name, (good, bad) in found.nodes.items():
@@ -60,7 +60,7 @@ def _nodes(found: Found) -> Table:
     return table
 
 
-def _lines(found: Found) -> Iterator[str]:
+def _lines(found: LoadResult) -> Iterator[str]:
     one, target = found.generator, found.target
     ended = "; ended before its time" if found.interrupted else ""
     yield f"{target.what}, {found.asked}, {one.took_s:.1f} s{ended}; latencies end when {target.measured}"
@@ -75,14 +75,14 @@ def _lines(found: Found) -> Iterator[str]:
         yield f"{name}: {shown(value)}"
 
 
-def measured(limit: Condition, found: Found) -> str:
+def measured(limit: Condition, found: LoadResult) -> str:
     """Describe a test's result for the limit. An event backlog that exceeds the limit is mentioned, too."""
     behind_s = found.target.behind_s
     behind = f", and the agents were {behind_s * 1e3:,.0f} ms behind" if behind_s > limit.value else ""
     return f"{limit.told(found)}{behind}"
 
 
-def told(finding: Finding) -> list[str]:
+def told(finding: MaxRateResult) -> list[str]:
     """Describe the result of a search as lines of text."""
     limit, held, broke = finding.limit, finding.held, finding.broke
     lines: list[str] = []
@@ -113,7 +113,7 @@ def told(finding: Finding) -> list[str]:
     return lines
 
 
-def page(found: Found, lines: list[str]) -> str:
+def page(found: LoadResult, lines: list[str]) -> str:
     """Build a self-contained HTML page, with `lines` at the top."""
     one, target = found.generator, found.target
     moments = one.timeline.moments(until_s=one.took_s)

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import Any
 
-from ._bottleneck import FULL, KEPT, Backlog, Limit, Signs, judge
+from ._bottleneck import FULL, KEPT, EventBacklog, Limit, LoadSymptoms, judge
 from ._generator import Generator
 from ._latency import Latencies
 from ._targets import Target
@@ -17,7 +17,7 @@ NOT_HANDLED = "NotHandled"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Found:
+class LoadResult:
     """The measurements of one test, and the figures derived from them.
 
     Attributes:
@@ -92,7 +92,7 @@ class Found:
         one, target = self.generator, self.target
         latency_s = self.at(percentile)
         return judge(
-            Signs(
+            LoadSymptoms(
                 scheduled=self.scheduled,
                 due=one.sent if self.cut else one.due,
                 sent=one.sent,
@@ -105,7 +105,7 @@ class Found:
                 open=one.open,
                 dropped=target.dropped,
                 quarters_s=one.timeline.quarters(),
-                events=None if target.answered else Backlog(target.waiting, target.behind_s, bool(target.gone)),
+                events=None if target.answered else EventBacklog(target.waiting, target.behind_s, bool(target.gone)),
             )
         )
 

@@ -19,7 +19,7 @@ GRAIN_S = 0.002
 """The normal inaccuracy of an event loop timer, in seconds."""
 
 
-class Watch(ABC):
+class PeriodicSampler(ABC):
     """Runs a sampling task for the duration of an ``async with`` block."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Watch(ABC):
         await asyncio.wait([self._task])
 
 
-class Pings(Watch):
+class BrokerLatencySampler(PeriodicSampler):
     """Measures the broker's round trip for the duration of an ``async with`` block.
 
     Attributes:
@@ -62,7 +62,7 @@ class Pings(Watch):
             await asyncio.sleep(PERIOD_S)
 
 
-class Strain(Watch):
+class CpuSampler(PeriodicSampler):
     """Measures this process's CPU usage and event loop lag for the duration of an ``async with`` block.
 
     Attributes:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Self
 
-from ._rates import Rate
+from ._rates import SendRate
 
 BREATH_S = 0.001
 """Seconds for which late messages are sent back to back before yielding to the event loop."""
@@ -54,7 +54,7 @@ class Alarm:
             await self._waiter
 
 
-async def by_schedule(send: SendDue, rate: Rate, *, start_s: float) -> tuple[int, int]:
+async def by_schedule(send: SendDue, rate: SendRate, *, start_s: float) -> tuple[int, int]:
     """Send at a rate, from `start_s` on the monotonic clock until the schedule ends.
 
     Returns:

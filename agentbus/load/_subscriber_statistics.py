@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 
-class Heard(NamedTuple):
+class SubscriberCounts(NamedTuple):
     """The counters of one subscribing behavior on one node.
 
     Attributes:
@@ -29,15 +29,15 @@ class Heard(NamedTuple):
         """The number of events that have had their first attempt."""
         return self.handled + self.failed + self.dropped
 
-    def since(self, was: Heard) -> Heard:
+    def since(self, was: SubscriberCounts) -> SubscriberCounts:
         """Return the change since earlier counts, or the full counts if the node has restarted."""
         if self.tried < was.tried:
             return self
         counts = self.handled - was.handled, self.failed - was.failed, self.dropped - was.dropped
-        return Heard(self.node, self.group, *counts, self.given_up - was.given_up)
+        return SubscriberCounts(self.node, self.group, *counts, self.given_up - was.given_up)
 
 
-class Hearers:
+class SubscriberTracker:
     """Tracks the progress of the subscribers during one test.
 
     The slowest group determines the result. A group that appears after the start is ignored.
@@ -50,15 +50,15 @@ class Hearers:
         silent: the subscribers that were missing from the latest poll.
     """
 
-    def __init__(self, before: Sequence[Heard]) -> None:
+    def __init__(self, before: Sequence[SubscriberCounts]) -> None:
         self._before = {heard.node: heard for heard in before}
         self._groups = {heard.group for heard in before}
-        self.done = {heard.node: Heard(heard.node, heard.group) for heard in before}
+        self.done = {heard.node: SubscriberCounts(heard.node, heard.group) for heard in before}
         self.silent: list[str] = []
 
-    def look(self, told: Sequence[Heard]) -> bool:
+    def look(self, told: Sequence[SubscriberCounts]) -> bool:
         """Update the statistics, and return whether any subscriber has made progress."""
-        done = {now.node: now.since(self._before.get(now.node, Heard(now.node, now.group))) for now in told}
+        done = {now.node: now.since(self._before.get(now.node, SubscriberCounts(now.node, now.group))) for now in told}
         moved = any(heard.tried and heard != self.done.get(node) for node, heard in done.items())
         self.done |= done
         self.silent = sorted(self.done.keys() - done.keys())
@@ -81,7 +81,7 @@ class Hearers:
         waiting = self.waiting(sent)
         return waiting * took_s / max(1, sent - waiting)
 
-    def _missing(self, sent: int, count: Callable[[Heard], int]) -> int:
+    def _missing(self, sent: int, count: Callable[[SubscriberCounts], int]) -> int:
         sums = Counter[str]()
         for heard in self.done.values():
             sums[heard.group] += count(heard)

@@ -20,14 +20,14 @@ from ..messaging._request_call import RequestCall
 from ..messaging._serialization import FAILURE_TYPE, Frame, full_name
 from ..messaging._stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from ..runtime._node import Node
-from ._generator import Sending
+from ._generator import ScheduledMessage
 from ._latency import Latencies
 
 if TYPE_CHECKING:
     from ._generator import Generator
 
 
-class Answerers:
+class ResponderCounter:
     """Counts replies by node during a ``with`` block, using the epoch in each reply frame.
 
     It wraps a method of this node only, so other nodes and programs have no overhead.
@@ -109,7 +109,7 @@ class Target(ABC, Generic[M]):
         self.swamped = False
 
     @abstractmethod
-    async def act(self, sending: Sending) -> float | None:
+    async def act(self, sending: ScheduledMessage) -> float | None:
         """Send a message and return once it has succeeded. Return the completion time if that was earlier."""
 
     async def begin(self, generator: Generator) -> None:
@@ -141,7 +141,7 @@ class Requests(Target[Message]):
         self._reply = reply
         self._agent = agent or None
         self._timeout_s = timeout_s
-        self._answerers = Answerers(node.port.bus, full_name(reply))
+        self._answerers = ResponderCounter(node.port.bus, full_name(reply))
         self.nodes, self.troubled = self._answerers.answered, self._answerers.failed
 
     async def begin(self, generator: Generator) -> None:
@@ -150,12 +150,12 @@ class Requests(Target[Message]):
     async def end(self, stop: asyncio.Event) -> None:
         self._answerers.__exit__(None, None, None)
 
-    async def act(self, sending: Sending) -> None:
+    async def act(self, sending: ScheduledMessage) -> None:
         message = self.messages(sending.number)
         await self.node.request(message, self._reply, to=self._agent, timeout_s=self._timeout_s)
 
 
-class Parts(Target[Message]):
+class StreamingRequests(Target[Message]):
     """Sends requests that have streaming replies. The latency ends with the first chunk.
 
     The arguments are the same as for `Requests`. A reply may be endless, so a reply that is still open `timeout_s`
@@ -185,7 +185,7 @@ class Parts(Target[Message]):
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
 
-    async def act(self, sending: Sending) -> float:
+    async def act(self, sending: ScheduledMessage) -> float:
         port, calls = self.node.port, list[StreamingCall]()
         request = self.messages(sending.number)
 
@@ -232,7 +232,7 @@ class Parts(Target[Message]):
         return {**facts, "parts a second of one answer (median)": 1 / gap_s} if gap_s else facts
 
 
-class Plain(Target[object]):
+class JsonRequests(Target[object]):
     """Sends JSON requests to services of other frameworks.
 
     Args:
@@ -246,7 +246,7 @@ class Plain(Target[object]):
         self._subject = subject
         self._timeout_s = timeout_s
 
-    async def act(self, sending: Sending) -> None:
+    async def act(self, sending: ScheduledMessage) -> None:
         bus = self.node.port.bus
         body = json.dumps(self.messages(sending.number)).encode()
         call = RequestCall(bus.loop.create_future(), f"a request to {self._subject!r}", self._timeout_s)

@@ -11,9 +11,9 @@ from typing import Any
 
 from ..agents._sender_base import TIMEOUT_S
 from ._generator import Generator
-from ._rates import Rate, shown
-from ._result import Found
-from ._samplers import Pings
+from ._rates import SendRate, shown
+from ._result import LoadResult
+from ._samplers import BrokerLatencySampler
 from ._targets import Target
 
 LEAD_S = 0.05
@@ -23,7 +23,7 @@ WATCH_S = 0.02
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class LoadPlan:
     """The settings of one test.
 
     Attributes:
@@ -35,7 +35,7 @@ class Plan:
         timeout_s: a search ends if the agents or the broker are unavailable for this long.
     """
 
-    rate: Rate | None
+    rate: SendRate | None
     duration_s: float
     in_flight: int
     percentile: float = 50.0
@@ -57,8 +57,8 @@ Progress = Callable[[Generator, float], None]
 
 
 async def trial(
-    target: Target[Any], plan: Plan, names: Mapping[int, str], stop: asyncio.Event, progress: Progress
-) -> Found:
+    target: Target[Any], plan: LoadPlan, names: Mapping[int, str], stop: asyncio.Event, progress: Progress
+) -> LoadResult:
     """Run one test.
 
     Args:
@@ -72,7 +72,7 @@ async def trial(
     if plan.limit_s is not None:
         generator.limit_s = plan.limit_s
     await target.begin(generator)
-    async with Pings(target.node.transport) as pings:
+    async with BrokerLatencySampler(target.node.transport) as pings:
         start_s = generator.start_s = time.monotonic() + LEAD_S
         sending = asyncio.create_task(
             generator.run(plan.rate or plan.duration_s, start_s, inline=target.inline), name="load: sending"
@@ -95,7 +95,7 @@ async def trial(
                 task.cancel()
             await generator.leave()
             await target.end(stop)
-    return Found(
+    return LoadResult(
         asked=plan.asked,
         scheduled=plan.rate is not None,
         generator=generator,
@@ -116,7 +116,7 @@ async def _tell(generator: Generator, progress: Progress) -> None:
         progress(generator, due_s - generator.start_s)
 
 
-async def _watch(generator: Generator, plan: Plan, sending: asyncio.Task[None]) -> None:
+async def _watch(generator: Generator, plan: LoadPlan, sending: asyncio.Task[None]) -> None:
     """Stop sending as soon as the limit cannot be met any more."""
     while plan.most_late is not None and not sending.done():
         await asyncio.sleep(WATCH_S)

@@ -8,7 +8,7 @@ from typing import Any
 
 from agentbus import Node
 from agentbus.load import _generator as generator
-from agentbus.load._generator import Sending
+from agentbus.load._generator import ScheduledMessage
 from agentbus.load._latency import Seconds
 from agentbus.load._rates import steady
 from examples.bench.v1.bench_pb2 import Load, LoadAnswer
@@ -74,7 +74,7 @@ class Generator:
             "processor": strain.processor,
             "loop_lag_s": strain.loop_lag_s,
             "send_lag_s": strain.send_lag_s,
-            "bytes": len(self._message(Sending(100_000, 1.0, 1.0)).SerializeToString()),
+            "bytes": len(self._message(ScheduledMessage(100_000, 1.0, 1.0)).SerializeToString()),
             "since_due": load.since_due.encoded(),
             "since_sent": load.since_sent.encoded(),
             "seconds": self._seconds.told(),
@@ -86,16 +86,16 @@ class Generator:
         while time.monotonic() < until:
             pass
 
-    def _message(self, sending: Sending) -> Load:
+    def _message(self, sending: ScheduledMessage) -> Load:
         number, due_s, sent_s = sending
         return Load(generator=self._place, number=number, due_s=due_s, sent_s=sent_s, body=self._body)
 
-    def _to(self, sending: Sending) -> str:
+    def _to(self, sending: ScheduledMessage) -> str:
         return self._names[sending.number % len(self._names)]
 
     # -- what is sent ----------------------------------------------------------------------------------------------
 
-    async def _publish(self, sending: Sending) -> None:
+    async def _publish(self, sending: ScheduledMessage) -> None:
         assert self._node is not None
         try:
             await self._node.publish(self._message(sending), topic=self._to(sending))
@@ -104,11 +104,11 @@ class Generator:
             if took > WAITED_S:
                 self._load.waited_s += took
 
-    async def _durable(self, sending: Sending) -> None:
+    async def _durable(self, sending: ScheduledMessage) -> None:
         assert self._node is not None
         await self._node.publish(self._message(sending), topic=self._to(sending), durable=True)
 
-    async def _request(self, sending: Sending) -> None:
+    async def _request(self, sending: ScheduledMessage) -> None:
         assert self._node is not None
         await self._node.request(self._message(sending), LoadAnswer, to=self._to(sending))
         self._seconds.add(time.monotonic() - self._load.start_s, 1)

@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from agentbus import Node
-from agentbus.load._samplers import Strain
+from agentbus.load._samplers import CpuSampler
 
 from ..child import Channel
 from .generator import Generator
@@ -25,7 +25,7 @@ async def host(channel: Channel, *, settings: dict[str, Any], places: list[int])
     async with targets.node:
         channel.tell("ready")
         targets.begin((await channel.told())["start_s"])
-        async with Strain() as strain:
+        async with CpuSampler() as strain:
             while True:
                 told = await channel.told(timeout_s=3600.0)
                 if "finish" in told:

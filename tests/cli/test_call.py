@@ -14,7 +14,7 @@ import pytest
 
 from agentbus import Agent, Context, Node, Refused, rpc
 from agentbus.cli import _connection as link_module
-from agentbus.cli._connection import Link
+from agentbus.cli._connection import CommandConnection
 from agentbus.errors import DeadlineExceeded
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers
@@ -266,7 +266,7 @@ async def test_an_answer_that_lacks_a_part_is_an_error(
 def test_a_long_answer_is_not_cut_off_while_it_goes_on() -> None:
     async def scenario() -> None:
         async with wire("memory://hall") as asker, wire("memory://hall") as teller:
-            link = Link(asker.transport, "asker", "default")
+            link = CommandConnection(asker.transport, "asker", "default")
             asked = teller.hear("a.b")
             answers = link.answers("a.b", b"", None, idle_s=5.0)
             coming = asyncio.ensure_future(anext(answers))
@@ -286,7 +286,7 @@ async def test_an_answer_that_nobody_reads_in_time_is_cut_off_with_an_error(monk
     monkeypatch.setattr(link_module, "MAX_BYTES", 10)
     async with wire("memory://hall") as asker, wire("memory://hall") as teller:
         asked = teller.hear("a.b")
-        answers = Link(asker.transport, "asker", "default").answers("a.b", b"", None, idle_s=60.0)
+        answers = CommandConnection(asker.transport, "asker", "default").answers("a.b", b"", None, idle_s=60.0)
         coming = asyncio.ensure_future(anext(answers))
         await until(lambda: asked)
         for _ in range(5):

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.cli.commands._why._cause_tree import ANSWERS, Tree, records, rows
+from agentbus.cli.commands._why._cause_tree import ANSWERS, CauseTree, records, rows
 from agentbus.cli.commands._why._chain_search import Chain
 from agentbus.errors import Busy
 from agentbus.messaging._cause_history import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
@@ -72,7 +72,7 @@ def explored(wanted: str, nodes: Mapping[str, CauseHistory]) -> tuple[Chain, int
 
 
 def drawn(chain: Chain, limit: int = 1000) -> list[str]:
-    return [f"{message} | {ended}" for _, message, _, ended in rows(chain, Tree(chain), "r", limit)]
+    return [f"{message} | {ended}" for _, message, _, ended in rows(chain, CauseTree(chain), "r", limit)]
 
 
 def test_the_tree_is_the_same_whichever_of_its_messages_is_asked_for() -> None:
@@ -113,7 +113,7 @@ def test_messages_that_nobody_has_kept_are_known_by_their_ids() -> None:
             "└─ a message of another client that nobody has kept | ",
             "   └─ a asks b: t.Ask | none known",
         ]
-    first, *_ = records(chain, Tree(chain))
+    first, *_ = records(chain, CauseTree(chain))
     assert first == {"id": own(1), "wanted": False, "sender": "a", "known": False, "answers": []}
     assert not explored("nobody:1:1", {"n1": causes})[0].known
 
@@ -130,7 +130,7 @@ def test_of_a_message_whose_sender_has_ended_its_answers_and_what_it_caused_are_
         chain, rounds = explored(wanted, {"n1": causes})
         assert drawn(chain) == lines
         assert rounds <= 3
-    record, _ = records(chain, Tree(chain))
+    record, _ = records(chain, CauseTree(chain))
     assert (record["id"], record["wanted"], record["known"]) == (own(1), True, False)
     assert [(answer["agent"], answer["error"]) for answer in record["answers"]] == [("b", "Busy: later")]
     below, _ = explored(f"b:{NODE + 1}:20", {"n1": causes})
@@ -177,7 +177,7 @@ def test_of_many_answers_the_first_are_shown_and_all_are_told() -> None:
     lines = drawn(chain)
     assert lines[:2] == ["a asks b: t.Ask <-- | 15 answers", ". agent-0 | after 2.5 ms"]
     assert (len(lines), lines[-1]) == (2 + ANSWERS, ". 5 more answers | ")
-    (record,) = records(chain, Tree(chain))
+    (record,) = records(chain, CauseTree(chain))
     assert [answer["agent"] for answer in record["answers"]] == [f"agent-{number}" for number in range(ANSWERS + 5)]
 
 
@@ -189,7 +189,7 @@ def test_of_too_many_messages_those_near_the_wanted_one_are_shown() -> None:
     sent(causes, 2000, own(900), own(1))
     sent(causes, 2001, own(2000), own(1))
     chain, _ = explored(own(2000), {"n1": causes})
-    assert Tree(chain).size == 1003
+    assert CauseTree(chain).size == 1003
     assert drawn(chain, 5) == [
         "a asks b: t.Ask | none known",
         "├─ a asks b: t.Ask | none known",
@@ -216,7 +216,7 @@ def test_every_message_that_leads_to_the_first_is_there_once(
         if number not in lost:
             sent(node, number, own(cause), own(0))
     chain, _ = explored(own(wanted), {"n1": node})
-    tree = Tree(chain)
+    tree = CauseTree(chain)
     branches = [branch.id for branch in tree.branches(tree.size)]
     assert len(set(branches)) == len(branches) == tree.size
     above = {own(number): own(cause) for number, cause in enumerate(causes, 1) if number not in lost}

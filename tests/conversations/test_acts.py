@@ -12,7 +12,7 @@ import pytest
 from pydantic import SecretStr
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.cli.commands._why._cause_tree import Tree, rows
+from agentbus.cli.commands._why._cause_tree import CauseTree, rows
 from agentbus.cli.commands._why._chain_search import Chain
 from agentbus.conversations import Ask, Model, Part, Usage, tool
 from agentbus.runtime._cause_queries import found, written
@@ -72,7 +72,7 @@ def tree(wanted: str, nodes: list[Node]) -> list[str]:
             for node in nodes:
                 told = found(node.bus.causes, question) or ()
                 chain.take([written(node.name, each) for each in told if each is not None])
-    return [message for _, message, _, _ in rows(chain, Tree(chain), "default", 100)]
+    return [message for _, message, _, _ in rows(chain, CauseTree(chain), "default", 100)]
 
 
 def test_calls_of_models_and_tools_are_in_the_tree_and_in_the_audit_log(

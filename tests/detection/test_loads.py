@@ -9,7 +9,7 @@ from agentbus.detection import Detection, Watch, WatchConfig
 from agentbus.detection._codec import LoadReport, from_report, to_report
 from agentbus.detection.verdicts import Finding, Witness
 from agentbus.detection.watch import Load, Suspicion
-from agentbus.detection.watch._load_reports import NAMED, Loads
+from agentbus.detection.watch._load_reports import NAMED, LoadReporter
 from agentbus.detection.watch._rates import measured
 from agentbus.faults import OVERLOADED
 from agentbus.observability._counters import AgentStatistics, Counters
@@ -31,7 +31,7 @@ def named(loads: Sequence[Load]) -> dict[str, tuple[float, int]]:
 
 
 def test_a_report_names_who_works_and_a_few_others_and_counts_the_rest() -> None:
-    node = Loads(rest_s=6.0)
+    node = LoadReporter(rest_s=6.0)
     node.take([counts(f"w-{number}") for number in range(1_000)], 0.0)
     node.take([counts("w-500", handled=2, queued=3)], 0.0)
     loads, resting = node.report(0.0)
@@ -41,7 +41,7 @@ def test_a_report_names_who_works_and_a_few_others_and_counts_the_rest() -> None
 
 
 def test_who_has_worked_is_named_until_others_have_forgotten_its_last_value() -> None:
-    node = Loads(rest_s=6.0)
+    node = LoadReporter(rest_s=6.0)
     node.take([counts(f"w-{number}") for number in range(NAMED)], 0.0)
     node.take([counts("late", handled=1, queued=1)], 0.0)
     assert named(node.report(0.0)[0])["late"] == (0.1, 1)
@@ -64,7 +64,7 @@ class Crowd:
         self.peers = tuple(Peer(id=PeerId(f"w-{number}", 7), node="far") for number in range(1_000))
         self.watch = Watch("here", self, CONFIG)
         self.knows_resting = knows_resting
-        self.far = Loads(CONFIG.stale_s)
+        self.far = LoadReporter(CONFIG.stale_s)
         self.far.take([counts(f"w-{number}") for number in range(1_000)], 0.0)
 
     def alive(self) -> Sequence[Peer]:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from agentbus.faults import Fault
 from agentbus.healing._codec import AgentStanding, HealingAction, from_belief, from_fault, to_action, to_belief
 from agentbus.healing._model import Belief, Life, Record, Trouble
-from agentbus.healing._service import WAITING, Journal
+from agentbus.healing._service import WAITING, HealingLogBuffer
 from agentbus.peers import Standing
 
 lives = st.builds(Life, st.text(max_size=9), st.text(max_size=9), st.integers(0, 2**63))
@@ -75,7 +75,7 @@ def test_a_step_says_all_of_it() -> None:
 
 
 def test_the_journal_keeps_the_newest_and_tries_again_later_each_time() -> None:
-    journal = Journal()
+    journal = HealingLogBuffer()
     for number in range(WAITING + 3):
         journal.add(HealingAction(fault=str(number)))
     assert (len(journal), journal.dropped) == (WAITING, 3)

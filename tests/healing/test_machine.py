@@ -32,7 +32,7 @@ from agentbus.healing._model import (
     Told,
     Trouble,
 )
-from agentbus.healing._rate_limits import Limits
+from agentbus.healing._rate_limits import ActionRateLimiter
 from agentbus.peers import PeerId, Standing
 
 KINDS = (ERRING, FAILED, FALSE_ACCUSER, LYING, OVERLOADED, SILENT, SLOW, "unheard-of")
@@ -156,7 +156,7 @@ TestAnyFleet.settings = settings(max_examples=60, stateful_step_count=40, deadli
 @settings(max_examples=60, deadline=None)
 def test_rate_limits_hold_for_any_sequence(asked: list[tuple[str, str, float]]) -> None:
     config = HealingConfig(per_agent=2, per_kind=3, per_fleet=5, limit_s=10.0)
-    limits, now = Limits(config), 0.0
+    limits, now = ActionRateLimiter(config), 0.0
     taken: list[tuple[float, str, str]] = []
     for kind, node, later in asked:
         now += later

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 
 from agentbus.load._chart import over_time
-from agentbus.load._latency_timeline import Timeline
+from agentbus.load._latency_timeline import LatencyTimeline
 
 
 def drawn(seconds: dict[int, int]) -> str:
     """A test with so many messages due in each second; below 0, that many failed."""
-    timeline = Timeline()
+    timeline = LatencyTimeline()
     for second, count in seconds.items():
         for _ in range(abs(count)):
             if count > 0:

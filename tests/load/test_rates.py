@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.load._rates import Rate, read_rate, steady
+from agentbus.load._rates import SendRate, read_rate, steady
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_a_steady_rate_spaces_messages_evenly() -> None:
 
 
 def test_a_ramp_sends_as_many_as_its_mean_rate() -> None:
-    ramp = Rate(100.0, 300.0, 10.0)
+    ramp = SendRate(100.0, 300.0, 10.0)
     assert ramp.due == 2000
     assert ramp.when_s(2000) == pytest.approx(10.0)
     assert ramp.at(5.0) == 200.0
@@ -49,6 +49,6 @@ def test_a_ramp_sends_as_many_as_its_mean_rate() -> None:
 def test_later_messages_are_never_due_earlier(
     first: float, last: float, duration_s: float, one: float, other: float
 ) -> None:
-    rate = Rate(first + 0.1, last, duration_s)
+    rate = SendRate(first + 0.1, last, duration_s)
     earlier, later = sorted(int(share * (rate.due - 1)) for share in (one, other))
     assert 0 <= rate.when_s(earlier) <= rate.when_s(later) <= duration_s * 1.000001

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.load._rate_search import CHANCES, FINE, LEAST, Search, messages_for
+from agentbus.load._rate_search import CHANCES, FINE, LEAST, RateSearch, messages_for
 
 
-def searched(first: float, capacity: float) -> tuple[Search, int]:
-    search, steps = Search(first), 0
+def searched(first: float, capacity: float) -> tuple[RateSearch, int]:
+    search, steps = RateSearch(first), 0
     while search.rate is not None:
         search.tell(search.rate <= capacity)
         steps += 1
@@ -31,7 +31,7 @@ def test_from_a_good_guess_few_steps_are_enough() -> None:
 
 
 def test_one_stall_does_not_end_the_growth() -> None:
-    search = Search(100.0)
+    search = RateSearch(100.0)
     search.tell(False)
     assert (search.rate, search.broke) == (100.0, float("inf"))
     search.tell(True)
@@ -63,7 +63,7 @@ def latencies(rate: float, service_s: float, count: int) -> list[float]:
 
 
 def test_an_agent_that_takes_10_ms_bears_just_below_100_a_second() -> None:
-    search = Search(75.0)
+    search = RateSearch(75.0)
     while search.rate is not None:
         count = messages_for(99)
         search.tell(latencies(search.rate, 0.010, count)[count * 99 // 100 - 1] <= 0.050)

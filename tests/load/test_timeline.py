@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load._latency_timeline import Timeline
+from agentbus.load._latency_timeline import LatencyTimeline
 
 
 def test_a_second_has_its_own_percentiles() -> None:
-    timeline = Timeline()
+    timeline = LatencyTimeline()
     for number in range(100):
         timeline.add(0.5, 0.01 if number < 98 else 0.5)
     timeline.add(2.9, 0.2)
@@ -22,7 +22,7 @@ def test_a_second_has_its_own_percentiles() -> None:
 
 
 def test_a_long_test_is_shown_in_fewer_steps() -> None:
-    timeline = Timeline()
+    timeline = LatencyTimeline()
     for second in range(1000):
         timeline.add(second + 0.5, 0.001)
     moments = timeline.moments(300)
@@ -32,21 +32,21 @@ def test_a_long_test_is_shown_in_fewer_steps() -> None:
 
 
 def test_nothing_was_sent() -> None:
-    assert Timeline().moments() == []
+    assert LatencyTimeline().moments() == []
 
 
 def test_a_queue_that_grows_is_seen_in_the_last_quarter() -> None:
-    timeline = Timeline()
+    timeline = LatencyTimeline()
     for second in range(8):
         timeline.add(second + 0.5, 0.01 * 2**second)
     first_s, last_s = timeline.quarters()
     assert first_s == pytest.approx(0.015, rel=0.05)
     assert last_s == pytest.approx(0.96, rel=0.05)
-    assert Timeline().quarters() == (0.0, 0.0)
+    assert LatencyTimeline().quarters() == (0.0, 0.0)
 
 
 def test_the_last_second_counts_for_as_long_as_it_lasted() -> None:
-    timeline = Timeline()
+    timeline = LatencyTimeline()
     for number in range(150):
         timeline.add(number / 100, 0.01)
     assert [moment.answered for moment in timeline.moments(until_s=1.5)] == [100, 100]

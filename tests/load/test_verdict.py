@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from agentbus.load._bottleneck import Backlog, GeneratorStrain, Signs, judge
+from agentbus.load._bottleneck import EventBacklog, GeneratorStrain, LoadSymptoms, judge
 
 
 def signs(
@@ -22,13 +22,13 @@ def signs(
     dropped: int = 0,
     unanswered: int = 0,
     quarters_s: tuple[float, float] = (0.01, 0.011),
-    events: Backlog | None = None,
+    events: EventBacklog | None = None,
     **failures: int,
-) -> Signs:
+) -> LoadSymptoms:
     generator = GeneratorStrain(
         processor=processor, loop_lag_s=loop_lag_s, send_lag_s=send_lag_s, waited_s=waited_s, took_s=10.0
     )
-    return Signs(
+    return LoadSymptoms(
         scheduled=scheduled,
         due=1000,
         sent=sent,
@@ -65,10 +65,10 @@ def signs(
         pytest.param(signs(Busy=3), "agents", id="refused by full mailboxes"),
         pytest.param(signs(DeadlineExceeded=1), "nothing", id="a request was lost with its node"),
         pytest.param(signs(DeadlineExceeded=50), "agents", id="many got no answer in time"),
-        pytest.param(signs(events=Backlog(2, 0.02)), "nothing", id="the last events are under way"),
-        pytest.param(signs(events=Backlog(500, 10.0), broker_s=0.012), "agents", id="half of the events wait"),
-        pytest.param(signs(events=Backlog(20, 0.2), limit_s=0.05), "agents", id="further behind than the limit"),
-        pytest.param(signs(events=Backlog(gone=True)), "agents", id="gone before the end of the events"),
+        pytest.param(signs(events=EventBacklog(2, 0.02)), "nothing", id="the last events are under way"),
+        pytest.param(signs(events=EventBacklog(500, 10.0), broker_s=0.012), "agents", id="half of the events wait"),
+        pytest.param(signs(events=EventBacklog(20, 0.2), limit_s=0.05), "agents", id="further behind than the limit"),
+        pytest.param(signs(events=EventBacklog(gone=True)), "agents", id="gone before the end of the events"),
         pytest.param(signs(dropped=3), "agents", id="events dropped by full mailboxes"),
         pytest.param(signs(NoResponders=3, send_lag_s=0.1), "agents", id="away, whatever else there was"),
         pytest.param(signs(Refused=3), "nothing", id="an answer that is an error is no limit"),
@@ -84,7 +84,7 @@ def signs(
         pytest.param(signs(scheduled=False, broker_s=0.01), "server", id="no schedule, the broker takes most of it"),
     ],
 )
-def test_the_limit_of_agents_elsewhere(given: Signs, who: str) -> None:
+def test_the_limit_of_agents_elsewhere(given: LoadSymptoms, who: str) -> None:
     limit = judge(given)
     assert limit.who == who
     assert limit.text.endswith(")")
@@ -94,7 +94,7 @@ def test_the_limit_of_agents_elsewhere(given: Signs, who: str) -> None:
     ("given", "told"),
     [
         (signs(), "The schedule was kept: the latencies are those of the agents"),
-        (signs(events=Backlog()), "The schedule was kept: the latencies are those of the broker"),
+        (signs(events=EventBacklog()), "The schedule was kept: the latencies are those of the broker"),
         (signs(DeadlineExceeded=1), "The schedule was kept, but 1 of the requests got no answer in time"),
         (signs(unanswered=20), "The schedule was kept"),
         (signs(unanswered=480), "Too early to say: 480 messages had no answer yet"),
@@ -111,5 +111,5 @@ def test_the_limit_of_agents_elsewhere(given: Signs, who: str) -> None:
     ],
     ids=["in time", "events", "one lost", "few open", "many open", "some late", "much too late", "less sent", "full"],
 )
-def test_a_generator_that_sent_all_was_no_limit_but_late(given: Signs, told: str) -> None:
+def test_a_generator_that_sent_all_was_no_limit_but_late(given: LoadSymptoms, told: str) -> None:
     assert judge(given).text.startswith(told)

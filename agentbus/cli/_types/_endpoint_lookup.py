@@ -11,8 +11,8 @@ from agentbus._subjects import Subjects, check_name, check_subject
 from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, meant
 from agentbus.runtime._node import Node
 
-from .._connection import Link, own_name
-from .._discovery import Census, Endpoint, Service, read_services
+from .._connection import CommandConnection, own_name
+from .._discovery import Census, Service, ServiceEndpoint, read_services
 from .._error_output import UsageError
 from ._registry import KnownTypes, only
 from ._type_descriptions import described_by, learn_signed
@@ -23,8 +23,8 @@ _KNOW = "give --import MODULE, --descriptors FILE or --proto DIR"
 
 
 async def find_endpoint(
-    link: Link, known: KnownTypes, realm: str, agent: str, kind: str, *, untold: bool = True
-) -> Endpoint:
+    link: CommandConnection, known: KnownTypes, realm: str, agent: str, kind: str, *, untold: bool = True
+) -> ServiceEndpoint:
     """Return the endpoint that handles `kind`.
 
     Args:
@@ -49,7 +49,7 @@ async def find_endpoint(
     if untold and full_name and not there:  # An identity that may not use $SRV may still call the agent.
         subjects = Subjects(realm)
         where = subjects.agent(agent, full_name) if agent else subjects.any(full_name)
-        return Endpoint(name=kind, subject=check_subject(where), request=full_name)
+        return ServiceEndpoint(name=kind, subject=check_subject(where), request=full_name)
     if not there:
         raise NoResponders(await _absent(link, realm, agent))
     answers = ", ".join(sorted({endpoint.request or endpoint.name for endpoint in endpoints})) or "nothing"
@@ -63,7 +63,7 @@ def _of_realm(services: list[Service], realm: str) -> list[Service]:
     return [service for service in services if service.realm in ("", realm)]
 
 
-async def _absent(link: Link, realm: str, agent: str) -> str:
+async def _absent(link: CommandConnection, realm: str, agent: str) -> str:
     services = read_services(await link.collect("$SRV.PING", timeout_s=DISCOVERY_S, census=Census()), ())
     names = {service.name for service in _of_realm(services, realm)}
     here = (", ".join(sorted(names)) or "nobody") + meant(agent, names)
@@ -76,15 +76,15 @@ async def _absent(link: Link, realm: str, agent: str) -> str:
     return f"no agent {agent!r} in realm {realm!r}: there is {here}{hint}"
 
 
-def link_of(node: Node, arguments: Namespace) -> Link:
+def link_of(node: Node, arguments: Namespace) -> CommandConnection:
     """Wrap a node's connection. With an identity, the inbox must be under the node's name to receive replies."""
     name = own_name() if arguments.identity is None else f"{node.name}.{own_name()}"
-    return Link(node.transport, name, arguments.realm)
+    return CommandConnection(node.transport, name, arguments.realm)
 
 
 async def endpoint_of(
     node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
-) -> Endpoint:
+) -> ServiceEndpoint:
     """Return the endpoint that handles `kind`, and add its types to `known` if they are available.
 
     Args:
@@ -110,7 +110,7 @@ async def endpoint_of(
 
 async def _signed(
     node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, check: Callable[[str], object]
-) -> Endpoint:
+) -> ServiceEndpoint:
     """Find the endpoint for a signed request.
 
     Discovery is not signed, so another node could use it to change the meaning of a field. The JSON is therefore parsed

@@ -16,16 +16,16 @@ from agentbus.messaging._inbound_message import foreign_error
 from agentbus.runtime._identity_protocol import NodeIdentity
 from agentbus.runtime._node import Node
 
-from .._connection import Link, linked
+from .._connection import CommandConnection, linked
 from .._discovery import Census, Service, read_services
-from .._message_decoding import Seen
+from .._message_decoding import DecodedMessage
 from ._registry import KnownTypes
 
 ANSWER_S = 1.0
 """Seconds to wait for an agent to describe its types."""
 
 
-async def described_by(link: Link, realm: str, agent: str, types: Iterable[str] = ()) -> FileDescriptorSet:
+async def described_by(link: CommandConnection, realm: str, agent: str, types: Iterable[str] = ()) -> FileDescriptorSet:
     """Return the descriptors of types that an agent knows. The default is all types that it handles.
 
     Raises:
@@ -66,7 +66,7 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
     known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
 
 
-class Learner:
+class TypeResolver:
     """Decodes messages of unknown types by asking their senders for the descriptors.
 
     Each type is requested once. If a message has additional fields, for example from a newer program, its sender is
@@ -78,7 +78,7 @@ class Learner:
         known: the registry that receives the types.
     """
 
-    def __init__(self, link: Link, realm: str, known: KnownTypes) -> None:
+    def __init__(self, link: CommandConnection, realm: str, known: KnownTypes) -> None:
         self._link = link
         self._realm = realm
         self._known = known
@@ -86,7 +86,7 @@ class Learner:
         self._asked: set[str] = set()
         self._versions: dict[tuple[str, str], KnownTypes] = {}  # by type, and by the sender with its epoch
 
-    async def decoded(self, seen: Seen) -> Seen:
+    async def decoded(self, seen: DecodedMessage) -> DecodedMessage:
         """Return the message, decoded if any agent can describe its type."""
         if not seen.type or seen.type in self._given:
             return seen
@@ -101,7 +101,7 @@ class Learner:
             return seen
         return await self._of_version(_read(seen, self._known))
 
-    async def _of_version(self, seen: Seen) -> Seen:
+    async def _of_version(self, seen: DecodedMessage) -> DecodedMessage:
         if seen.note or not seen.id or not self._known.lacks(seen.type, seen.body):
             return seen
         version = seen.type, seen.id.rpartition(":")[0]
@@ -129,7 +129,9 @@ class Learner:
         return known.get(kind) is not None
 
 
-async def search_type(link: Link, realm: str, kind: str, ask: Callable[[str], Awaitable[FileDescriptorSet]]) -> bytes:
+async def search_type(
+    link: CommandConnection, realm: str, kind: str, ask: Callable[[str], Awaitable[FileDescriptorSet]]
+) -> bytes:
     """Return the descriptor set of a type from any running agent that knows it, or empty bytes.
 
     Agents that handle the type are preferred. Any agent can describe the types that its process has imported, so one
@@ -159,7 +161,7 @@ def _handles(service: Service, kind: str) -> bool:
     return kind in " ".join(service.behaviors.values()).replace(",", " ").split()
 
 
-def _read(seen: Seen, known: KnownTypes) -> Seen:
+def _read(seen: DecodedMessage, known: KnownTypes) -> DecodedMessage:
     try:
         return replace(seen, message=known.read(seen.type, seen.body), fields=None, note="")
     except SchemaMismatch as error:

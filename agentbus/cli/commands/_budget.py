@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from agentbus._subjects import check_name
 
 from .. import _output as output
-from .._common_options import Act, add_acts, add_link, blocking
+from .._common_options import Subcommand, add_link, add_subcommands, blocking
 from .._connection import a_node
 
 if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
@@ -28,7 +28,7 @@ NUMBERS = ("LIMIT", "SPENT", "RESERVED")
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(parser, ACTS)
+    add_subcommands(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
@@ -101,6 +101,10 @@ def _as_json(info: BudgetInfo) -> dict[str, Any]:
 
 
 ACTS = {
-    "ls": Act(summary="show the spent and reserved amounts of each budget", configure=_ls_words, execute=blocking(ls)),
-    "free": Act(summary="release the reservations of killed processes", configure=_free_words, execute=blocking(free)),
+    "ls": Subcommand(
+        summary="show the spent and reserved amounts of each budget", configure=_ls_words, execute=blocking(ls)
+    ),
+    "free": Subcommand(
+        summary="release the reservations of killed processes", configure=_free_words, execute=blocking(free)
+    ),
 }

@@ -28,10 +28,10 @@ from agentbus.transports._interface import Headers
 
 from .. import _output as output
 from .._common_options import add_link, add_types, read_json, seconds
-from .._connection import Link
-from .._discovery import Endpoint
+from .._connection import CommandConnection
+from .._discovery import ServiceEndpoint
 from .._error_output import UsageError
-from .._framed_request import Asker, asker, parts_of
+from .._framed_request import RequesterNode, asker, parts_of
 from .._input import read_json_input
 from .._message_decoding import as_text
 from .._types._endpoint_lookup import endpoint_of, link_of
@@ -91,7 +91,7 @@ async def ask(arguments: Namespace, agent: str, kind: str, text: str) -> None:
 
 
 async def _unsigned(
-    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
+    node: RequesterNode, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
 ) -> AsyncGenerator[object]:
     """Yield the reply chunks of an unsigned request. A plain reply is one chunk."""
     check = partial(known.parsed, text=text)  # Raises if the JSON does not match the type.
@@ -111,7 +111,7 @@ async def _unsigned(
 
 
 async def _framed(
-    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, endpoint: Endpoint, text: str
+    node: RequesterNode, arguments: Namespace, known: KnownTypes, agent: str, endpoint: ServiceEndpoint, text: str
 ) -> AsyncGenerator[object]:
     """Yield the reply chunks of a framed request whose types are known."""
     request, reply = known.parsed(endpoint.request, text), known.kind(endpoint.reply)
@@ -121,7 +121,9 @@ async def _framed(
             yield known.read(endpoint.reply, part.SerializeToString())
 
 
-async def _plain(link: Link, arguments: Namespace, endpoint: Endpoint, text: str) -> AsyncGenerator[object]:
+async def _plain(
+    link: CommandConnection, arguments: Namespace, endpoint: ServiceEndpoint, text: str
+) -> AsyncGenerator[object]:
     """Yield the reply chunks of a plain JSON request."""
     body, headers = json.dumps(read_json(text)).encode(), {"Content-Type": JSON_CONTENT}
     async with aclosing(link.answers(endpoint.subject, body, headers, idle_s=arguments.timeout)) as answers:
@@ -150,7 +152,7 @@ async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGener
 
 
 async def _signed(
-    node: Asker, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
+    node: RequesterNode, arguments: Namespace, known: KnownTypes, agent: str, kind: str, text: str
 ) -> AsyncGenerator[object]:
     """Yield the reply chunks of a signed request. A plain reply is one chunk."""
     endpoint = await endpoint_of(node, arguments, known, agent, kind, partial(known.parsed, text=text))

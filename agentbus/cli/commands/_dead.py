@@ -35,7 +35,7 @@ from .. import _output as output
 from .._common_options import add_link, add_types, count
 from .._connection import START_S, own_name
 from .._error_output import UsageError, printable
-from .._message_decoding import Seen, fields_of, open_body, type_in
+from .._message_decoding import DecodedMessage, fields_of, open_body, type_in
 from .._types._endpoint_lookup import link_of
 from .._types._registry import KnownTypes, load_types
 from .._types._type_descriptions import ANSWER_S, described_by, search_type
@@ -108,9 +108,9 @@ async def show(arguments: Namespace) -> None:
     known.add_own()
     look = None
     if arguments.identity is not None:
-        from .._frame_signatures import Onlooker
+        from .._frame_signatures import CapturedFrameVerifier
 
-        look = partial(Onlooker(arguments.identity).look, at_s=letter.time_s)
+        look = partial(CapturedFrameVerifier(arguments.identity).look, at_s=letter.time_s)
     seen = [_described(each, known) for each in open_body(letter.subject, letter.body, "", letter.headers, known, look)]
     told = {**_as_json(letter), "messages": seen}
     if arguments.json:
@@ -141,7 +141,7 @@ async def _learn_type(node: Node, arguments: Namespace, kind: str, known: KnownT
             known.add_set(found, f"the description of {kind}")
 
 
-def _described(seen: Seen, known: KnownTypes) -> dict[str, Any]:
+def _described(seen: DecodedMessage, known: KnownTypes) -> dict[str, Any]:
     """Return the message for JSON output. Fields that the current type lacks are added by number."""
     described = seen.as_json()
     kind = known.get(seen.type)

@@ -26,7 +26,7 @@ from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
 
 from .._common_options import add_link, seconds
-from .._connection import Link, linked, own_name
+from .._connection import CommandConnection, linked, own_name
 from .._discovery import Census, read_services
 from .._error_output import UsageError, printable
 from .._output import line, note, record
@@ -58,7 +58,7 @@ def execute(arguments: Namespace) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class Diagnosis:
     """Something that a realm lacks. The kinds are permissions, exports, server, stream and node."""
 
     kind: str
@@ -84,7 +84,7 @@ async def diagnose(arguments: Namespace) -> int:
     return 1 if count else 0
 
 
-async def _check_link(arguments: Namespace) -> AsyncIterator[Finding]:
+async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     realm = arguments.realm
     specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
     starter = "a node of this version that uses durable events"
@@ -98,7 +98,7 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Finding]:
             yield finding
 
 
-async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding]:
+async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnosis]:
     from agentbus.security.enroller._stream_specs import stream_specs
     from agentbus.security.realm._folder import RealmFolder
     from agentbus.security.realm._server_updates import OPERATOR_NODE, connect_as, server_drift
@@ -110,10 +110,10 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding
     name = realm.public.realm
     push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
     for kind, problem, remedy in await server_drift(realm, now_s, timeout_s):
-        yield Finding(kind, problem, remedy or push)
+        yield Diagnosis(kind, problem, remedy or push)
     specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
-        link = Link(transport, f"{OPERATOR_NODE}.{own_name()}", name)
+        link = CommandConnection(transport, f"{OPERATOR_NODE}.{own_name()}", name)
         async for finding in _check_streams(
             link, name, specs, "the enroller of this version", timeout_s, required=True
         ):
@@ -123,8 +123,8 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Finding
 
 
 async def _check_streams(
-    link: Link, realm: str, specs: Sequence[StreamSpec], starter: str, timeout_s: float, *, required: bool
-) -> AsyncIterator[Finding]:
+    link: CommandConnection, realm: str, specs: Sequence[StreamSpec], starter: str, timeout_s: float, *, required: bool
+) -> AsyncIterator[Diagnosis]:
     """Compare streams with their specs. `starter` is the program that creates and updates the streams."""
     start = f"Start or restart {starter}."
     configs: dict[str, dict[str, Any]] = {}
@@ -134,7 +134,7 @@ async def _check_streams(
             answer = json.loads((await link.ask(subject, b"", None, timeout_s=timeout_s))[0])
         except NoResponders:
             problem = "JetStream does not answer, so durable events and buckets cannot work."
-            yield Finding("server", problem, "Enable JetStream for this account, and restart the server.")
+            yield Diagnosis("server", problem, "Enable JetStream for this account, and restart the server.")
             return
         except (Unauthorized, DeadlineExceeded):
             yield _not_permitted(f"Stream {spec.name}", subject, realm_folder=required)
@@ -142,20 +142,20 @@ async def _check_streams(
         if "config" in answer:
             configs[spec.name] = answer["config"]
             if changes := sorted(needed_changes(spec, answer["config"]).keys() - {"max_age", "metadata"}):
-                yield Finding("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
+                yield Diagnosis("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
         elif answer["error"].get("err_code") != STREAM_MISSING:
             problem = f"Stream {spec.name} is not available: {answer['error'].get('description')}."
-            yield Finding("server", problem, "Check that the servers run, and read their logs.")
+            yield Diagnosis("server", problem, "Check that the servers run, and read their logs.")
         elif required:
-            yield Finding("stream", f"Stream {spec.name} does not exist.", start)
+            yield Diagnosis("stream", f"Stream {spec.name} does not exist.", start)
     log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
     log_s, dead_s = (configs.get(stream, {}).get("max_age", 0) / 1e9 for stream in (log, dead))
     if dead_s:
         remedy = start if set_by_older_node(dead_s, log_s) else f"Run: {removal_command(dead)}"
-        yield Finding("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
+        yield Diagnosis("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
 
 
-async def _check_nodes(link: Link, realm: str, timeout_s: float) -> AsyncIterator[Finding]:
+async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Diagnosis]:
     """Find nodes of an older version. Only nodes that host an agent answer."""
     try:
         answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census())
@@ -172,14 +172,14 @@ async def _check_nodes(link: Link, realm: str, timeout_s: float) -> AsyncIterato
     for node, version in nodes:
         if _numbers(version) < _numbers(__version__):
             runs = f"agentbus {version}" if version else "a version of agentbus before 0.2.0"
-            yield Finding("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
+            yield Diagnosis("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
 
 
-def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Finding:
+def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Diagnosis:
     problem = f"{what} could not be checked, because a request to {subject} was refused or got no answer."
     if realm_folder:
-        return Finding("permissions", problem, "Fix the findings above, and run this command again.")
-    return Finding("permissions", problem, "Run this command as an operator, or as a user that may publish there.")
+        return Diagnosis("permissions", problem, "Fix the findings above, and run this command again.")
+    return Diagnosis("permissions", problem, "Run this command as an operator, or as a user that may publish there.")
 
 
 def _numbers(version: str) -> list[int]:

@@ -29,7 +29,7 @@ from agentbus.transports._interface import StoredMessage, StreamLimits
 
 from .. import _output as output
 from .._common_options import add_link, seconds
-from .._connection import Link, linked
+from .._connection import CommandConnection, linked
 from .._error_output import UsageError, printable
 
 TIMEOUT_S = 5.0
@@ -89,7 +89,7 @@ def execute(arguments: Namespace) -> int:
 
 
 @dataclass(slots=True)
-class _Line:
+class _LogLine:
     """One line of output. It combines the same action of several nodes."""
 
     time_s: float
@@ -111,7 +111,7 @@ async def show_log(arguments: Namespace) -> None:
         output.table(COLUMNS, [_row(line) for line in _merged(steps)], NUMBERS)
 
 
-async def _follow(link: Link, arguments: Namespace) -> None:
+async def _follow(link: CommandConnection, arguments: Namespace) -> None:
     queue: asyncio.Queue[StoredMessage] = asyncio.Queue(WAITING)
     await _receive(link, arguments, queue)
     while True:
@@ -120,11 +120,11 @@ async def _follow(link: Link, arguments: Namespace) -> None:
             if arguments.json:
                 output.record(_as_json(action, stored.time_s))
             else:
-                cells = _row(_Line(stored.time_s, action, [action.by]))
+                cells = _row(_LogLine(stored.time_s, action, [action.by]))
                 output.line("  ".join(printable(cell) or "-" for cell in cells))
 
 
-async def _stored(link: Link, arguments: Namespace) -> list[tuple[float, HealingAction]]:
+async def _stored(link: CommandConnection, arguments: Namespace) -> list[tuple[float, HealingAction]]:
     """Read the stored log. Raises `StorageFailed` if nothing was ever stored, or `DeadlineExceeded`."""
     stream, patterns = _place(link, arguments.realm)
     newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
@@ -148,7 +148,7 @@ async def _stored(link: Link, arguments: Namespace) -> list[tuple[float, Healing
         raise DeadlineExceeded(text) from None
 
 
-async def _receive(link: Link, arguments: Namespace, queue: asyncio.Queue[StoredMessage]) -> None:
+async def _receive(link: CommandConnection, arguments: Namespace, queue: asyncio.Queue[StoredMessage]) -> None:
     def receive(message: StoredMessage) -> None:
         if queue.full():
             queue.get_nowait()
@@ -158,7 +158,7 @@ async def _receive(link: Link, arguments: Namespace, queue: asyncio.Queue[Stored
     await link.transport.follow(stream, patterns, receive, after=0, timeout_s=arguments.timeout)
 
 
-def _place(link: Link, realm: str) -> tuple[str, tuple[str, ...]]:
+def _place(link: CommandConnection, realm: str) -> tuple[str, tuple[str, ...]]:
     """Return the name of the stream and the subjects of the healing log."""
     subjects = Subjects(realm)
     stream = DurableStreams(link.transport, subjects, StreamLimits()).log
@@ -179,17 +179,17 @@ def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> Iterator[H
         output.note(f"step {stored.sequence} of the log can't be read: {error}")
 
 
-def _merged(steps: list[tuple[float, HealingAction]]) -> list[_Line]:
-    lines: dict[tuple[str, str, str, str], _Line] = {}
+def _merged(steps: list[tuple[float, HealingAction]]) -> list[_LogLine]:
+    lines: dict[tuple[str, str, str, str], _LogLine] = {}
     for at_s, action in steps:
         key = (action.fault, action.action, action.outcome, action.target)
-        line = lines.setdefault(key, _Line(at_s, action, []))
+        line = lines.setdefault(key, _LogLine(at_s, action, []))
         if action.by not in line.by:
             line.by.append(action.by)
     return list(lines.values())
 
 
-def _row(line: _Line) -> list[str]:
+def _row(line: _LogLine) -> list[str]:
     action, more = line.action, len(line.by) - 1
     outcome = f"{action.outcome}: {action.target}" if action.target else action.outcome
     return [

@@ -24,7 +24,7 @@ from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 
-from .._common_options import Act, add_acts, tell, whole_seconds
+from .._common_options import Subcommand, add_subcommands, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
 from ._realm._realm_sync import pushed, take_over
@@ -37,24 +37,26 @@ if TYPE_CHECKING:
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(
+    add_subcommands(
         parser,
         {
-            "new": Act(summary="create a new key and save it in a file with mode 0600", configure=_file, execute=_new),
-            "show": Act(
+            "new": Subcommand(
+                summary="create a new key and save it in a file with mode 0600", configure=_file, execute=_new
+            ),
+            "show": Subcommand(
                 summary="show an identity's node, role, agents and expiry time", configure=_file, execute=_show
             ),
-            "request": Act(
+            "request": Subcommand(
                 summary="write an enrolment request that members can vouch for",
                 configure=_request_words,
                 execute=_request,
             ),
-            "vouch": Act(
+            "vouch": Subcommand(
                 summary="vouch for the enrolment request of a new node", configure=_vouch_words, execute=_vouch
             ),
-            "enroll": Act(summary="enroll an identity in a realm", configure=_enroll_words, execute=_enroll),
-            "rotate": Act(summary="replace the key of an enrolled identity", configure=_file, execute=_rotate),
-            "revoke": Act(
+            "enroll": Subcommand(summary="enroll an identity in a realm", configure=_enroll_words, execute=_enroll),
+            "rotate": Subcommand(summary="replace the key of an enrolled identity", configure=_file, execute=_rotate),
+            "revoke": Subcommand(
                 summary="revoke an identity; this needs the realm's offline keys",
                 configure=_revoke_words,
                 execute=_revoke,

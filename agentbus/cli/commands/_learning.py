@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from agentbus.errors import ConfigurationError
 
 from .. import _output as output
-from .._common_options import Act, add_acts, add_link, blocking
+from .._common_options import Subcommand, add_link, add_subcommands, blocking
 from .._connection import a_node
 
 if TYPE_CHECKING:  # These need an extra, so the functions import them when they run.
@@ -26,7 +26,7 @@ COLUMNS = ("NAME", "STATE", "ROUND", "EPSILON", *(name.upper() for name in SETTI
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(parser, ACTS)
+    add_subcommands(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
@@ -114,8 +114,8 @@ def _shown(epsilon: float | None) -> str:
 
 
 ACTS = {
-    "ls": Act(summary="list the saved runs", configure=_configure_ls, execute=blocking(ls)),
-    "drop": Act(
+    "ls": Subcommand(summary="list the saved runs", configure=_configure_ls, execute=blocking(ls)),
+    "drop": Subcommand(
         summary="abandon a saved run, and report its epsilon", configure=_configure_drop, execute=blocking(drop)
     ),
 }

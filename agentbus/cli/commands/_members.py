@@ -18,8 +18,8 @@ from agentbus.membership._model import Word
 from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
 
 from .._common_options import add_link, seconds
-from .._connection import Link, linked
-from .._output import Screen
+from .._connection import CommandConnection, linked
+from .._output import LiveTable
 
 TIMEOUT_S = 2.0
 WATCH_S = 1.0
@@ -50,7 +50,7 @@ def execute(arguments: Namespace) -> int:
 async def show(arguments: Namespace) -> None:
     """Show the membership table once, or repeatedly with ``--watch``."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        with Screen(COLUMNS, NUMBERS, live=arguments.watch) as screen:
+        with LiveTable(COLUMNS, NUMBERS, live=arguments.watch) as screen:
             while True:
                 words = await _ask(link, arguments)
                 if arguments.json:
@@ -62,7 +62,7 @@ async def show(arguments: Namespace) -> None:
                 await asyncio.sleep(WATCH_S)
 
 
-async def _ask(link: Link, arguments: Namespace) -> tuple[Word, ...]:
+async def _ask(link: CommandConnection, arguments: Namespace) -> tuple[Word, ...]:
     """Return one node's view of the members. Raises `NoResponders` or `DeadlineExceeded`."""
     subjects, name = Subjects(arguments.realm), full_name(MembersRequest)
     if arguments.seen_by is None:

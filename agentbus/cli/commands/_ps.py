@@ -12,9 +12,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 from .._common_options import REALM, add_link, seconds
-from .._connection import Link, linked
+from .._connection import CommandConnection, linked
 from .._discovery import Census, Service, gaps, read_services
-from .._output import Screen, note
+from .._output import LiveTable, note
 
 TIMEOUT_S = 2.0
 WATCH_S = 2.0
@@ -72,7 +72,7 @@ async def show(arguments: Namespace) -> None:
         if interval_s and not arguments.watch:
             before = await _sample(link, arguments)
             await asyncio.sleep(interval_s)
-        with Screen(COLUMNS, NUMBERS, live=arguments.watch) as screen:
+        with LiveTable(COLUMNS, NUMBERS, live=arguments.watch) as screen:
             while True:
                 sample = await _sample(link, arguments)
                 if arguments.json:
@@ -90,7 +90,7 @@ async def show(arguments: Namespace) -> None:
             note(f"no agent{where} answered within {arguments.timeout:g} s")
 
 
-async def _sample(link: Link, arguments: Namespace) -> Sample:
+async def _sample(link: CommandConnection, arguments: Namespace) -> Sample:
     censuses = Census(), Census()
     infos, statistics = await asyncio.gather(
         *(

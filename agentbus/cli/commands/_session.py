@@ -21,7 +21,7 @@ from agentbus.errors import AgentNotFound
 from agentbus.observability._terminal import listed_name
 
 from .. import _output as output
-from .._common_options import Act, add_acts, add_link, blocking
+from .._common_options import Subcommand, add_link, add_subcommands, blocking
 from .._connection import a_node
 from .._error_output import printable
 
@@ -32,7 +32,7 @@ COLUMNS = ("AGENT", "SESSION", "BYTES", "USED")
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(parser, ACTS)
+    add_subcommands(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
@@ -141,9 +141,9 @@ def _lines(said: Said) -> Sequence[str]:
 
 
 ACTS = {
-    "ls": Act(
+    "ls": Subcommand(
         summary="list the sessions with their size and time of last use", configure=_ls_words, execute=blocking(ls)
     ),
-    "show": Act(summary="print the messages of a session", configure=_show_words, execute=blocking(show)),
-    "rm": Act(summary="delete sessions", configure=_rm_words, execute=blocking(rm)),
+    "show": Subcommand(summary="print the messages of a session", configure=_show_words, execute=blocking(show)),
+    "rm": Subcommand(summary="delete sessions", configure=_rm_words, execute=blocking(rm)),
 }

@@ -26,12 +26,12 @@ from .. import _output as output
 from .._common_options import add_link, add_types, count, seconds
 from .._connection import linked
 from .._error_output import printable
-from .._message_decoding import Seen, open_body
+from .._message_decoding import DecodedMessage, open_body
 from .._types._registry import KnownTypes, load_types
-from .._types._type_descriptions import Learner
+from .._types._type_descriptions import TypeResolver
 
 if TYPE_CHECKING:
-    from .._frame_signatures import Onlooker
+    from .._frame_signatures import CapturedFrameVerifier
 
 
 WAITING = 10_000
@@ -61,7 +61,7 @@ def execute(arguments: Namespace) -> int:
     return 0
 
 
-class Backlog:
+class FrameBacklog:
     """A bounded queue of frames that drops the oldest. Frames are decoded only when they are printed."""
 
     def __init__(self) -> None:
@@ -86,14 +86,14 @@ async def tap(arguments: Namespace) -> None:
     subject = check_subject(arguments.subject or f"{realm}.ev.>", pattern=True)
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     known.add_own()
-    backlog = Backlog()
+    backlog = FrameBacklog()
     async with linked(arguments.url, realm, arguments.identity) as link:
         link.transport.subscribe(subject, backlog.put)
         await link.transport.flush()
         output.note(f"listening to {subject}")
         try:
             async with asyncio.timeout(arguments.timeout):
-                await _show(arguments, backlog, known, Learner(link, realm, known), _onlooker(arguments))
+                await _show(arguments, backlog, known, TypeResolver(link, realm, known), _onlooker(arguments))
         except TimeoutError:
             if arguments.count:
                 text = f"fewer than {arguments.count} messages on {subject!r} within {arguments.timeout:g} s"
@@ -103,16 +103,20 @@ async def tap(arguments: Namespace) -> None:
                 output.note(f"not shown: {backlog.dropped} frames that came faster than they could be printed")
 
 
-def _onlooker(arguments: Namespace) -> Onlooker | None:
+def _onlooker(arguments: Namespace) -> CapturedFrameVerifier | None:
     if arguments.identity is None:
         return None  # Without an identity, the extra `security` is not needed.
-    from .._frame_signatures import Onlooker
+    from .._frame_signatures import CapturedFrameVerifier
 
-    return Onlooker(arguments.identity)
+    return CapturedFrameVerifier(arguments.identity)
 
 
 async def _show(
-    arguments: Namespace, backlog: Backlog, known: KnownTypes, learner: Learner, onlooker: Onlooker | None
+    arguments: Namespace,
+    backlog: FrameBacklog,
+    known: KnownTypes,
+    learner: TypeResolver,
+    onlooker: CapturedFrameVerifier | None,
 ) -> None:
     shown = 0
     while True:
@@ -131,7 +135,7 @@ def _called(full_name: str, name: str) -> bool:
     return full_name == name or full_name.endswith(f".{name}")
 
 
-def _print(seen: Seen, as_json: bool) -> None:
+def _print(seen: DecodedMessage, as_json: bool) -> None:
     if as_json:
         output.record(seen.as_json())
         return

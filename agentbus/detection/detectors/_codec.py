@@ -24,7 +24,7 @@ _HEAD = struct.Struct("<BII")
 N = TypeVar("N", int, float)
 
 
-class Writer:
+class DetectorStateWriter:
     """Builds a snapshot field by field."""
 
     def __init__(self, name: str, version: int) -> None:
@@ -66,7 +66,7 @@ class Writer:
         return b"".join((MAGIC, bytes((len(self._name),)), self._name, head, body))
 
 
-class Reader:
+class DetectorStateReader:
     """Reads the fields of a snapshot in the order in which they were written.
 
     Raises:

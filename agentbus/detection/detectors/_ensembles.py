@@ -9,17 +9,17 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 
-from ._codec import Reader, Writer
+from ._codec import DetectorStateReader, DetectorStateWriter
 from ._ewma import ZScore
 from ._model import BadRecord, Detector, SnapshotInvalid, Value, record_of
 from ._out_of_range import DayOutOfRange, MeanOutOfRange, OutOfRange
-from ._univariate_base import Single
+from ._univariate_base import UnivariateDetector
 
 QUIET = 200
 """The number of records after a score during which only higher scores are reported."""
 
 
-class Together(Single):
+class Together(UnivariateDetector):
     """Combines several univariate detectors that score the same value.
 
     Args:
@@ -28,7 +28,7 @@ class Together(Single):
         quiet: the number of records after a score during which only higher scores are reported.
     """
 
-    def __init__(self, name: str, parts: Sequence[Single], quiet: int = QUIET) -> None:
+    def __init__(self, name: str, parts: Sequence[UnivariateDetector], quiet: int = QUIET) -> None:
         self.NAME = name
         self._parts = tuple(parts)
         self._quiet = quiet
@@ -105,7 +105,7 @@ class EachValue:
 
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`."""
-        out = Writer(self.NAME, self.VERSION)
+        out = DetectorStateWriter(self.NAME, self.VERSION)
         out.whole(len(self._detectors), self._names is not None)
         for name in self._names or ():
             out.text(name)
@@ -115,7 +115,7 @@ class EachValue:
 
     def restore(self, snapshot: bytes, /) -> None:
         """See `Detector.restore`."""
-        source = Reader(snapshot, self.NAME, self.VERSION)
+        source = DetectorStateReader(snapshot, self.NAME, self.VERSION)
         count, named = source.whole(), bool(source.whole())
         if not 0 <= count <= len(snapshot):
             raise SnapshotInvalid("a snapshot of 'each-value' of the wrong size: use an earlier one")

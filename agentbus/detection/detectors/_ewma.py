@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ._univariate_base import WARM, Single
+from ._univariate_base import WARM, UnivariateDetector
 
 WEIGHT = 0.01
 HALF = 14.0
 _HALF_SQUARED = HALF * HALF
 
 
-class ZScore(Single):
+class ZScore(UnivariateDetector):
     """Scores a value by its exponentially weighted z-score. `weight` is the newest record's weight, between 0 and 1."""
 
     NAME = "ewma"

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from ._codec import Reader, Writer
+from ._codec import DetectorStateReader, DetectorStateWriter
 from ._model import BadRecord, SnapshotInvalid, Value, record_of
 
 PADDING = 0.15
@@ -27,7 +27,7 @@ SIZE_LIMIT = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Forest:
+class ForestLayout:
     """The structure of the trees: the feature and the split value of each inner node, numbered across all trees."""
 
     features: tuple[int, ...]
@@ -35,7 +35,7 @@ class Forest:
 
 
 @lru_cache(maxsize=32)
-def grow(features: int, trees: int, height: int, seed: int) -> Forest:
+def grow(features: int, trees: int, height: int, seed: int) -> ForestLayout:
     """Grow trees over the unit cube in the same way as river. Equal arguments give equal trees."""
     chance = random.Random(seed)
     inner = (1 << height) - 1
@@ -57,7 +57,7 @@ def grow(features: int, trees: int, height: int, seed: int) -> Forest:
 
     for tree in range(trees):
         split(tree * inner, 0, [(0.0, 1.0)] * features)
-    return Forest(tuple(chosen), tuple(cuts))
+    return ForestLayout(tuple(chosen), tuple(cuts))
 
 
 class HalfSpaceTrees:
@@ -84,7 +84,7 @@ class HalfSpaceTrees:
 
     def _begin(self, features: int) -> None:
         trees, height, window, seed = self._shape
-        self._forest = grow(features, trees, height, seed) if features else Forest((), ())
+        self._forest = grow(features, trees, height, seed) if features else ForestLayout((), ())
         self._low = [math.inf] * features
         self._high = [-math.inf] * features
         self._inner = (1 << height) - 1
@@ -124,7 +124,7 @@ class HalfSpaceTrees:
 
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`. It takes two bytes per leaf and table, or 26 KB for 25 trees of height 8."""
-        out = Writer(self.NAME, self.VERSION)
+        out = DetectorStateWriter(self.NAME, self.VERSION)
         out.whole(*self._shape, self._counter)
         names = self._names
         out.text("\n".join(names) if names is not None else "")
@@ -137,7 +137,7 @@ class HalfSpaceTrees:
 
     def restore(self, snapshot: bytes, /) -> None:
         """See `Detector.restore`. The number of trees, height, window and seed must match the snapshot."""
-        source = Reader(snapshot, self.NAME, self.VERSION)
+        source = DetectorStateReader(snapshot, self.NAME, self.VERSION)
         shape = (source.whole(), source.whole(), source.whole(), source.whole())
         if shape != self._shape:
             raise SnapshotInvalid(

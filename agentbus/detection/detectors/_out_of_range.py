@@ -16,7 +16,7 @@ import math
 from collections.abc import Sequence
 from math import isnan
 
-from ._univariate_base import WARM, Single
+from ._univariate_base import WARM, UnivariateDetector
 
 TOLERANCE = 0.05
 SPAN = 24
@@ -28,7 +28,7 @@ LEARN = 0.2
 """The weight of each new day in the usual value."""
 
 
-class OutOfRange(Single):
+class OutOfRange(UnivariateDetector):
     """Flags values outside the range observed so far."""
 
     NAME = "range"
@@ -69,7 +69,7 @@ class OutOfRange(Single):
         self._seen, self._low, self._high = int(seen), low, high
 
 
-class MeanOutOfRange(Single):
+class MeanOutOfRange(UnivariateDetector):
     """Flags an exponentially weighted mean outside its observed range. This detects small but lasting changes."""
 
     NAME = "mean-range"
@@ -101,7 +101,7 @@ class MeanOutOfRange(Single):
         self._range.become((seen, low, high))
 
 
-class DayOutOfRange(Single):
+class DayOutOfRange(UnivariateDetector):
     """Flags a value that is ordinary in general, but unusual for the time of day.
 
     The day is divided into bins of `BIN_S` seconds, and each bin has a usual value. Every day, the bin's mean updates

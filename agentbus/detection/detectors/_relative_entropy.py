@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from ._univariate_base import Single
+from ._univariate_base import UnivariateDetector
 
 BINS = 5
 WINDOW = 52
@@ -25,7 +25,7 @@ MOST = 64
 """The maximum number of hypotheses. The oldest is dropped."""
 
 
-class RelativeEntropy(Single):
+class RelativeEntropy(UnivariateDetector):
     """Scores the relative entropy between the last `WINDOW` values and earlier windows."""
 
     NAME = "entropy"

@@ -15,7 +15,7 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from ._codec import Reader, Writer
+from ._codec import DetectorStateReader, DetectorStateWriter
 from ._model import ExtraMissing, SnapshotInvalid, Value, number, record_of
 
 
@@ -84,14 +84,14 @@ class RiverModel:
         """See `Detector.snapshot`. Raises `SnapshotInvalid` while a replay is incomplete."""
         if self.owed:
             raise SnapshotInvalid(f"{self.name!r} is owed {self.owed} records of a replay: give it them first")
-        out = Writer(self.name, self.VERSION)
+        out = DetectorStateWriter(self.name, self.VERSION)
         out.whole(self._seen)
         out.raw(self._digest.digest())
         return out.done()
 
     def restore(self, snapshot: bytes, /) -> None:
         """See `Detector.restore`. Afterwards, replay the first `owed` records of the stream."""
-        source = Reader(snapshot, self.name, self.VERSION)
+        source = DetectorStateReader(snapshot, self.name, self.VERSION)
         seen, digest = source.whole(), source.raw()
         source.done()
         self._begin(seen, digest)

@@ -8,7 +8,7 @@ from copy import deepcopy
 from math import isnan
 from typing import ClassVar
 
-from ._codec import Reader, Writer
+from ._codec import DetectorStateReader, DetectorStateWriter
 from ._model import SnapshotInvalid, Value, number
 
 HUGE = 1e150
@@ -17,7 +17,7 @@ WARM = 24
 """The number of warm-up records, all of which score 0."""
 
 
-class Single(ABC):
+class UnivariateDetector(ABC):
     """A detector that scores one number per record. NaN marks a missing reading, which scores 0 and is not learned."""
 
     NAME: str
@@ -50,14 +50,14 @@ class Single(ABC):
 
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`."""
-        out = Writer(self.NAME, self.VERSION)
+        out = DetectorStateWriter(self.NAME, self.VERSION)
         out.reals(self.settings())
         out.reals(self.state())
         return out.done()
 
     def restore(self, snapshot: bytes, /) -> None:
         """See `Detector.restore`."""
-        source = Reader(snapshot, self.NAME, self.VERSION)
+        source = DetectorStateReader(snapshot, self.NAME, self.VERSION)
         settings, state = source.reals(), source.reals()
         source.done()
         if settings != list(self.settings()):

@@ -15,7 +15,7 @@ MAX_FLOORS = 4096
 
 
 @dataclass(slots=True)
-class Track:
+class CaseState:
     """The state of one case. `confirmed` and `denied` hold the nodes that voted so, in order of arrival."""
 
     case: Case
@@ -52,37 +52,37 @@ class Track:
         return new
 
 
-class Docket:
+class CaseRegistry:
     """The state of all known cases, with protection against replayed votes."""
 
     def __init__(self, config: VerdictConfig) -> None:
         self._config = config
-        self._tracks: dict[Case, Track] = {}
+        self._tracks: dict[Case, CaseState] = {}
         self._floors: dict[PeerId, int] = {}
 
     def __len__(self) -> int:
         return len(self._tracks)
 
-    def __iter__(self) -> Iterator[Track]:
+    def __iter__(self) -> Iterator[CaseState]:
         return iter(list(self._tracks.values()))
 
-    def get(self, case: Case) -> Track | None:
+    def get(self, case: Case) -> CaseState | None:
         return self._tracks.get(case)
 
-    def open(self, case: Case, opener: str, now: float) -> Track | None:
+    def open(self, case: Case, opener: str, now: float) -> CaseState | None:
         """Open a case. Return None if too many cases are open in total, or from this accuser."""
         config = self._config
         begun = sum(track.opener == opener and not track.decided for track in self._tracks.values())
         if begun >= config.author_cases or len(self._tracks) >= config.max_cases:
             return None
-        track = self._tracks[case] = Track(case, now, opener, pause_s=config.again_s)
+        track = self._tracks[case] = CaseState(case, now, opener, pause_s=config.again_s)
         return track
 
     def is_over(self, vote: Vote) -> bool:
         """Return whether a vote belongs to a closed case, so that a replay cannot reopen the case."""
         return vote.number <= self._floors.get(vote.by.id, -1)
 
-    def end(self, track: Track) -> float:
+    def end(self, track: CaseState) -> float:
         """Return the time at which a case expires."""
         return track.opened + (self._config.memory_s if track.decided else self._config.case_s)
 

@@ -22,8 +22,8 @@ from agentbus._backoff import backoff_s
 
 from ...faults import FALSE_ACCUSER
 from ...peers import PeerId, PeerView
-from .._live_agents import Living
-from ._case_registry import Docket, Track
+from .._live_agents import LiveAgents
+from ._case_registry import CaseRegistry, CaseState
 from ._config import VerdictConfig
 from ._model import Accuse, Case, Convict, Effect, Event, Finding, Found, Publish, Reproduce, Verdict, Vote, Witness
 
@@ -40,8 +40,8 @@ class Quorum:
     def __init__(self, me: Witness, peers: PeerView, config: VerdictConfig) -> None:
         self.me = me
         self.config = config
-        self.docket = Docket(config)
-        self._living = Living.of(peers)
+        self.docket = CaseRegistry(config)
+        self._living = LiveAgents.of(peers)
         self._convicted: dict[tuple[PeerId, str], Verdict] = {}
         self._charges: dict[PeerId, deque[tuple[float, frozenset[str]]]] = {}
         self._number = 0
@@ -162,7 +162,7 @@ class Quorum:
         out, self._out = self._out, []
         return out
 
-    def _is_settled(self, track: Track) -> bool:
+    def _is_settled(self, track: CaseState) -> bool:
         return track.decided or self.convicted(track.case.accused, track.case.kind)
 
     def _stands_behind(self, case: Case, now: float, *, before: str | None = None) -> float | None:
@@ -181,7 +181,7 @@ class Quorum:
                 return track.voted_at + self.config.patience_s
         return None
 
-    def _look(self, track: Track, now: float) -> None:
+    def _look(self, track: CaseState, now: float) -> None:
         if track.case.node == self.me.node or track.mine is not None or track.busy or track.retry_at < inf:
             return
         if track.tries >= self.config.tries:
@@ -195,14 +195,14 @@ class Quorum:
         author = next(iter(track.authors), None)
         self._out.append(Reproduce(track.case, author.node if author else track.opener))
 
-    def _vote(self, track: Track, finding: Finding, now: float) -> None:
+    def _vote(self, track: CaseState, finding: Finding, now: float) -> None:
         track.mine = finding
         track.voted_at = now
         track.count(self._ballot(track, finding, now))
         self._tally(track, now)
         self._say(track, now)
 
-    def _ballot(self, track: Track, finding: Finding, now: float) -> Vote:
+    def _ballot(self, track: CaseState, finding: Finding, now: float) -> Vote:
         # Use the clock, so that an agent that restarts within one epoch does not count from 1 again.
         self._number = max(self._number + 1, int(now * 1000))
         return Vote(
@@ -214,7 +214,7 @@ class Quorum:
             undecided=not self._is_settled(track),
         )
 
-    def _say(self, track: Track, now: float) -> None:
+    def _say(self, track: CaseState, now: float) -> None:
         if track.mine is None:
             track.again_at = inf
             return
@@ -226,7 +226,7 @@ class Quorum:
         else:
             track.pause_s = min(track.pause_s * 1.5, self.config.slow_again_s)
 
-    def _tally(self, track: Track, now: float) -> None:
+    def _tally(self, track: CaseState, now: float) -> None:
         case, quorum = track.case, self.config.quorum
         if len(track.confirmed) >= quorum:
             track.decided = True

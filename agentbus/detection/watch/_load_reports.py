@@ -21,7 +21,7 @@ These are enough for a comparison, even on a node of an older release that ignor
 """
 
 
-class Loads:
+class LoadReporter:
     """Tracks which agents of this node are active or idle, and builds the reports.
 
     Args:

@@ -19,14 +19,14 @@ from typing import NamedTuple
 
 from ...faults import OVERLOADED, SILENT
 from ...peers import PeerId, PeerView
-from .._live_agents import Living
+from .._live_agents import LiveAgents
 from ..verdicts._model import Finding, Witness
 from ._config import WatchConfig
-from ._metric_history import LARGE, Fleet, History
+from ._metric_history import LARGE, GroupBaseline, History
 from ._model import QUEUE, SILENCE, Measured, Suspicion
 
 
-class Reported(NamedTuple):
+class IdleReport(NamedTuple):
     """A node's latest report, and the time since which its reports have arrived without a gap."""
 
     groups: Mapping[str, int]
@@ -34,12 +34,12 @@ class Reported(NamedTuple):
     since: float
 
 
-class Resting:
+class IdleAgentCounts:
     """The number of idle agents on other nodes, according to their load reports."""
 
     def __init__(self, config: WatchConfig) -> None:
         self._config = config
-        self._nodes: dict[str, Reported] = {}
+        self._nodes: dict[str, IdleReport] = {}
 
     def __len__(self) -> int:
         return len(self._nodes)
@@ -48,7 +48,7 @@ class Resting:
         """Replace the node's previous report."""
         last = self._nodes.get(node)
         unbroken = last is not None and now - last.at <= self._config.stale_s
-        self._nodes[node] = Reported(groups, now, last.since if last is not None and unbroken else now)
+        self._nodes[node] = IdleReport(groups, now, last.since if last is not None and unbroken else now)
 
     def counts(self, now: float) -> Counter[str]:
         """Return the number of idle agents in each group, on all nodes with a recent report."""
@@ -85,10 +85,10 @@ class Watch:
     def __init__(self, node: str, peers: PeerView, config: WatchConfig) -> None:
         self.config = config
         self._node = node
-        self.living = Living.of(peers)
+        self.living = LiveAgents.of(peers)
         self._known: Mapping[PeerId, str] | None = None
         self._new: list[Key] = []
-        self._resting = Resting(config)
+        self._resting = IdleAgentCounts(config)
         self._histories: dict[Key, History] = {}
         self._heard: dict[Witness, float] = {}
         self._doubtful_until = -inf
@@ -180,7 +180,7 @@ class Watch:
             values = [history.last.value for history in mates]
             if measure == QUEUE:  # Further zeros would not change the median.
                 values += [0.0] * min(resting[group], len(values) + LARGE)
-            fleet = Fleet(values, self.config)
+            fleet = GroupBaseline(values, self.config)
             for history in mates:
                 if history.fresh and now >= self._doubtful_until:
                     history.judge(fleet, self.config, now)

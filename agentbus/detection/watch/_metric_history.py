@@ -18,7 +18,7 @@ LARGE = 16
 """The size above which a group counts as large."""
 
 
-class Fleet:
+class GroupBaseline:
     """The values of one measure for all agents of a group.
 
     A value is compared with the other agents' values. In a large group, it is compared with all values, because one
@@ -72,7 +72,7 @@ class History:
     far: int = 0
     fresh: bool = True
 
-    def judge(self, fleet: Fleet, config: WatchConfig, now: float) -> None:
+    def judge(self, fleet: GroupBaseline, config: WatchConfig, now: float) -> None:
         """Classify the newest value. Without enough peers, it is neither an outlier nor normal."""
         value = self.last.value
         others = fleet.others(value)

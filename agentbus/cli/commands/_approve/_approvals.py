@@ -30,9 +30,9 @@ from agentbus.security.approvals import (
 
 from ... import _output as output
 from ..._common_options import again
-from ..._connection import Link, linked
+from ..._connection import CommandConnection, linked
 from ..._error_output import UsageError
-from ..._message_decoding import Seen, fields_of
+from ..._message_decoding import DecodedMessage, fields_of
 from ..._types._registry import KnownTypes, load_types
 
 COLUMNS = ("ID", "APPROVAL", "CALL", "NODE", "ASKED BY", "LEFT", "REQUEST")
@@ -40,7 +40,7 @@ ANSWER_COLUMNS = ("ID", "ANSWER", "APPROVAL", "CALL", "NODE", "ASKED BY", "REQUE
 NUMBERS = ("LEFT",)
 
 
-class _Waiting(NamedTuple):
+class _ListedCall(NamedTuple):
     """A waiting call, and the reply of the node that reported it."""
 
     desk: WaitingReply
@@ -59,7 +59,7 @@ async def show(arguments: Namespace) -> None:
         if arguments.id:
             _one(desks, arguments)  # Raises if the call does not exist.
     waiting = sorted(
-        (_Waiting(desk, call) for desk in desks for call in desk.calls), key=lambda each: each.call.remaining_ms
+        (_ListedCall(desk, call) for desk in desks for call in desk.calls), key=lambda each: each.call.remaining_ms
     )
     if arguments.json:
         for each in waiting:
@@ -132,7 +132,7 @@ def _person(arguments: Namespace) -> tuple[KeyPair, bytes]:
         raise ConfigurationError(f"no enrolment in {arguments.enrolment}: {error.strerror}") from None
 
 
-async def _ask(link: Link, arguments: Namespace, id: str) -> list[WaitingReply]:  # noqa: A002
+async def _ask(link: CommandConnection, arguments: Namespace, id: str) -> list[WaitingReply]:  # noqa: A002
     subject = Subjects(arguments.realm).all(full_name(WaitingRequest))
     request = WaitingRequest(id=id).SerializeToString()
     bodies = await link.collect(subject, request, timeout_s=arguments.timeout)
@@ -143,10 +143,10 @@ async def _ask(link: Link, arguments: Namespace, id: str) -> list[WaitingReply]:
     return sorted(desks, key=lambda desk: desk.node)
 
 
-def _one(desks: list[WaitingReply], arguments: Namespace) -> _Waiting:
+def _one(desks: list[WaitingReply], arguments: Namespace) -> _ListedCall:
     """Return the call with the given ID. Raises `Refused` if it is missing, ambiguous or incomplete."""
     id: str = arguments.id  # noqa: A001 - as everywhere here
-    found = [_Waiting(desk, call) for desk in desks for call in desk.calls if call.id == id]
+    found = [_ListedCall(desk, call) for desk in desks for call in desk.calls if call.id == id]
     if not found:
         shows = again(arguments, "approve", "ls")
         raise Refused(
@@ -168,7 +168,7 @@ def _parsed(kind: type[Any], body: bytes) -> Any:
         return None
 
 
-def _row(each: _Waiting) -> list[str]:
+def _row(each: _ListedCall) -> list[str]:
     call = each.call
     asked_by = call.sender or "(foreign)"
     if call.origin not in ("", call.sender):
@@ -176,7 +176,7 @@ def _row(each: _Waiting) -> list[str]:
     return [call.id, call.approval, f"{call.agent}.{call.behavior}", each.desk.node, asked_by]
 
 
-def _as_json(each: _Waiting, known: KnownTypes) -> dict[str, Any]:
+def _as_json(each: _ListedCall, known: KnownTypes) -> dict[str, Any]:
     call = each.call
     return {
         "id": call.id,
@@ -202,7 +202,7 @@ def _text(call: WaitingCall, known: KnownTypes, arguments: Namespace) -> str:
     return _seen(call, known).as_text()
 
 
-def _seen(call: WaitingCall, known: KnownTypes) -> Seen:
+def _seen(call: WaitingCall, known: KnownTypes) -> DecodedMessage:
     """Decode the request as JSON if all its fields are known, and otherwise list its fields by number."""
     kind = known.get(call.type)
     if kind is None:
@@ -211,10 +211,12 @@ def _seen(call: WaitingCall, known: KnownTypes) -> Seen:
         note = f"it has fields that the local version of {call.type} lacks"
     else:
         try:
-            return Seen(subject="", type=call.type, message=known.read(call.type, call.payload), body=call.payload)
+            return DecodedMessage(
+                subject="", type=call.type, message=known.read(call.type, call.payload), body=call.payload
+            )
         except SchemaMismatch as error:
             note = str(error)
-    return Seen(subject="", type=call.type, note=note, fields=fields_of(call.payload), body=call.payload)
+    return DecodedMessage(subject="", type=call.type, note=note, fields=fields_of(call.payload), body=call.payload)
 
 
 def _whole(kind: type[Message], payload: bytes) -> bool:

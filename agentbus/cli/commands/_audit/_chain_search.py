@@ -14,11 +14,11 @@ from agentbus.observability._terminal import shell_word
 
 from ... import _output as output
 from ..._types._registry import KnownTypes
-from .._why._cause_tree import WANTED, Tree
+from .._why._cause_tree import WANTED, CauseTree
 from .._why._chain_search import Chain
 from .._why._lookup import GUIDES, can_write
 from ._record_output import links, sentence, time_of
-from ._verification import Shown, print_records, types_for
+from ._verification import VerifiedRecords, print_records, types_for
 
 COLUMNS = ("INDEX", "TIME", "ID", "MESSAGE")
 NUMBERS = ("INDEX",)
@@ -35,7 +35,7 @@ def key_of(message_id: str) -> object:
     return message_id if place == (-1, -1) else place
 
 
-class Sought:
+class MessageIdFilter:
     """A set of message IDs to search for. To save time, only records whose bytes contain an ID are decoded.
 
     Attributes:
@@ -75,7 +75,7 @@ def first_of(read: Entries, wanted: str) -> str:
         wanted: the id of a message, of a job, or of a call of a model or tool.
     """
     for _ in range(3):  # Go from a reply to its request, and then to a cause that was not recorded.
-        sought, key, above = Sought(wanted), key_of(wanted), ""
+        sought, key, above = MessageIdFilter(wanted), key_of(wanted), ""
         for _, entry in read():
             if (record := sought.read(entry)) is None:
                 continue
@@ -92,7 +92,7 @@ def first_of(read: Entries, wanted: str) -> str:
 
 def members(read: Entries, first: str) -> list[int]:
     """Return the indexes of the records in the chain that starts with `first`."""
-    sought, found = Sought(first), list[int]()
+    sought, found = MessageIdFilter(first), list[int]()
     for _ in range(2):  # A record can precede the record that links its cause to the chain.
         found.clear()
         for index, entry in read():
@@ -131,7 +131,7 @@ class LoggedChain:
             if own not in chain.messages:
                 led = (names[key_of(cause)], names[key_of(first)], "")
                 chain.messages[own] = SentMessage(own, record.type, record.subject, record.at_us, 0, *led, asks=False)
-        self._tree = Tree(chain)
+        self._tree = CauseTree(chain)
         self.size = self._tree.size
 
     def rows(self, known: KnownTypes, limit: int) -> Iterator[tuple[str, str, str, str]]:
@@ -153,7 +153,7 @@ class LoggedChain:
 
 def show_chain(arguments: Namespace) -> int:
     """Print the chain of a message. Return 1 if the log has no such chain, or if a record was altered."""
-    shown, known = Shown(arguments), types_for(arguments)
+    shown, known = VerifiedRecords(arguments), types_for(arguments)
     first = first_of(shown.entries, arguments.about)
     found = [each for index in members(shown.entries, first) for each in shown.records(index, 1)]
     if not found:

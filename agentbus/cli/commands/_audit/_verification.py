@@ -80,14 +80,14 @@ def prove(arguments: Namespace) -> int:
 
 def show(arguments: Namespace) -> int:
     """Print records from INDEX, or from the start. Return 1 if a record was altered."""
-    shown, known = Shown(arguments), types_for(arguments)
+    shown, known = VerifiedRecords(arguments), types_for(arguments)
     print_records(arguments, shown.records(arguments.index or 0, arguments.count), known, head=True)
     return shown.ended()
 
 
 def tail(arguments: Namespace) -> int:
     """Print the newest records, and with ``--follow`` all later ones. Return 1 if a record was altered."""
-    shown, known = Shown(arguments), types_for(arguments)
+    shown, known = VerifiedRecords(arguments), types_for(arguments)
     print_records(arguments, shown.records(max(0, shown.size - arguments.count), arguments.count), known, head=True)
     while arguments.follow:
         time.sleep(FOLLOW_S)
@@ -140,7 +140,7 @@ def _keys(words: Iterable[str]) -> list[Key]:
     return keys
 
 
-class Shown:
+class VerifiedRecords:
     """Reads the records of a log, and verifies each against the checkpoint before it is shown.
 
     Attributes:

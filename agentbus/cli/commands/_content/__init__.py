@@ -12,7 +12,7 @@ from argparse import ArgumentParser, Namespace
 
 from agentbus.errors import AgentBusError, ContentFailed
 
-from ..._common_options import Act, add_acts, add_link, count, port, seconds
+from ..._common_options import Subcommand, add_link, add_subcommands, count, port, seconds
 from . import _add, _car_archives, _get, _pins_and_gc, _provenance, _verify
 
 ANY = "the realm; only what is in it counts"
@@ -21,7 +21,7 @@ PORT = 8080
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(parser, ACTS)
+    add_subcommands(parser, ACTS)
 
 
 def execute(arguments: Namespace) -> int:
@@ -207,40 +207,46 @@ def _run_gateway(arguments: Namespace) -> int:
 
 
 ACTS = {
-    "add": Act(summary="add files and folders, and print their addresses", configure=_add_words, execute=_add.add_all),
-    "get": Act(
+    "add": Subcommand(
+        summary="add files and folders, and print their addresses", configure=_add_words, execute=_add.add_all
+    ),
+    "get": Subcommand(
         summary="save a file or folder to disk, and download it first if necessary",
         configure=_get_words,
         execute=_get.get,
     ),
-    "ls": Act(summary="list the content of the store, or the entries of a folder", configure=_ls_words, execute=_ls),
-    "pin": Act(
+    "ls": Subcommand(
+        summary="list the content of the store, or the entries of a folder", configure=_ls_words, execute=_ls
+    ),
+    "pin": Subcommand(
         summary="protect content from garbage collection, and download it if necessary",
         configure=_pin_words,
         execute=_pins_and_gc.pin,
     ),
-    "unpin": Act(
+    "unpin": Subcommand(
         summary="allow content to be removed when the store needs space",
         configure=_pin_words,
         execute=_pins_and_gc.unpin,
     ),
-    "rm": Act(
+    "rm": Subcommand(
         summary="remove content from this store, and stop serving it", configure=_address, execute=_pins_and_gc.rm
     ),
-    "verify": Act(summary="check every block of the store for damage", configure=_verify_words, execute=_verify.verify),
-    "gc": Act(summary="remove all content that is not pinned", configure=_gc_words, execute=_pins_and_gc.gc),
-    "why": Act(
+    "verify": Subcommand(
+        summary="check every block of the store for damage", configure=_verify_words, execute=_verify.verify
+    ),
+    "gc": Subcommand(summary="remove all content that is not pinned", configure=_gc_words, execute=_pins_and_gc.gc),
+    "why": Subcommand(
         summary="show the sources that content was made from (its provenance)",
         configure=_why_words,
         execute=_provenance.why,
     ),
-    "import": Act(
+    "import": Subcommand(
         summary="add the content of a CAR file (an IPFS archive)", configure=_import_words, execute=_car_archives.read
     ),
-    "export": Act(
+    "export": Subcommand(
         summary="write content to a CAR file (an IPFS archive)", configure=_export_words, execute=_car_archives.write
     ),
-    "serve": Act(
+    "serve": Subcommand(
         summary="serve public content to IPFS clients over HTTP", configure=_serve_words, execute=_run_gateway
     ),
 }

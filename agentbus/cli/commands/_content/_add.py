@@ -29,7 +29,7 @@ from agentbus.errors import ContentNotFound
 from ..._error_output import UsageError
 from ..._output import line, note, record
 from ._local_store import Missing, opened, resolved, warn, with_node
-from ._progress import Progress
+from ._progress import ProgressLine
 
 STDIN = "-"
 NODE = "shell"
@@ -48,7 +48,7 @@ def add_all(arguments: Namespace) -> int:
                 "--only-hash cannot be combined with --group, because encrypted content gets a new address each time"
             )
         for path, source in zip(arguments.paths, sources, strict=True):
-            with _selection(arguments) as selection, Progress("reading") as progress:
+            with _selection(arguments) as selection, ProgressLine("reading") as progress:
                 cid = address(source, selection, progress)
             _tell(arguments, path, str(cid))
         return 0
@@ -96,7 +96,7 @@ def look_after_copies(arguments: Namespace, cids: Sequence[str]) -> None:
         return
 
     async def wait(content: Content) -> None:
-        with Progress("copying", f"of {wanted} stores have it") as progress:
+        with ProgressLine("copying", f"of {wanted} stores have it") as progress:
             waits = (content.wait_for_replicas(cid, timeout_s=arguments.wait, progress=progress) for cid in cids)
             await asyncio.gather(*waits)
 
@@ -157,7 +157,7 @@ def _add(
 ) -> str:
     name = name_of(source) if isinstance(source, Path) else ""
     made = replace(terms(arguments, name), group=arguments.group or "")
-    with _selection(arguments) as selection, Progress(f"adding {name}".rstrip()) as progress:
+    with _selection(arguments) as selection, ProgressLine(f"adding {name}".rstrip()) as progress:
         root = add(Addition(store, made, hosted, state), source, progress, selection=selection)
     warn_of_wider_access(store, root, made)
     return str(root)

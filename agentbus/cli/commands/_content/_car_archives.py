@@ -22,7 +22,7 @@ from ..._error_output import UsageError
 from ..._output import line, record
 from ._add import look_after_copies, terms, warn_of_wider_access
 from ._local_store import Get, held, is_stdout, opened, reader, writing
-from ._progress import Progress
+from ._progress import ProgressLine
 
 STD = "-"
 
@@ -54,7 +54,7 @@ def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
     if not roots:
         raise ContentInvalid("a CAR file that names no content: export it again, with the address of what is in it")
     seen: set[bytes] = set()
-    with Addition(store, made) as all_blocks, Progress("reading") as progress:
+    with Addition(store, made) as all_blocks, ProgressLine("reading") as progress:
         for cid, data in found:
             all_blocks.write(cid, data)
             seen.add(cid.digest)
@@ -71,7 +71,7 @@ def write(arguments: Namespace) -> int:
         raise UsageError("a CAR file is not for a terminal: name a file with -o, or send the output elsewhere")
     with held(arguments) as (store, root):
         if is_stdout(arguments.output):
-            with Progress("writing") as progress:
+            with ProgressLine("writing") as progress:
                 sys.stdout.buffer.writelines(_archive(root, reader(store), progress.more))
             sys.stdout.buffer.flush()
             return 0

@@ -26,7 +26,7 @@ from agentbus.runtime._node import Node
 
 from ..._common_options import REALM
 from ..._output import note
-from ._progress import Progress
+from ._progress import ProgressLine
 
 AT_ONCE = 1024
 """The number of blocks in one lookup."""
@@ -118,7 +118,7 @@ def brought(arguments: Namespace) -> Cid:
             return root
 
     async def fetch(content: Content) -> str:
-        with Progress("fetching") as progress:
+        with ProgressLine("fetching") as progress:
             return await content.fetch(arguments.address, progress=progress)
 
     return Cid.parse(with_node(arguments, fetch))
@@ -151,7 +151,7 @@ def writing(path: Path) -> Generator[Callable[[int], None]]:
     Errors name the target path instead of the temporary file next to it.
     """
     try:
-        with stoppable(path, threading.Event()) as check, Progress(f"writing {path.name}") as progress:
+        with stoppable(path, threading.Event()) as check, ProgressLine(f"writing {path.name}") as progress:
 
             def written(size: int) -> None:
                 check(size)

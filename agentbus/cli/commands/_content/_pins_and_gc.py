@@ -20,7 +20,7 @@ from agentbus.observability._terminal import listed_name
 from ..._common_options import REALM
 from ..._output import line, note, plain_table, record
 from ._local_store import opened, warn, with_node
-from ._progress import Progress, sized
+from ._progress import ProgressLine, sized
 
 COLUMNS = ("ADDRESS", "SIZE", "PINNED", "REALM", "READERS", "NAME")
 
@@ -85,7 +85,7 @@ def pin(arguments: Namespace) -> int:
         return 0
 
     async def fetch(content: Content) -> None:
-        with Progress("fetching") as progress:
+        with ProgressLine("fetching") as progress:
             await content.pin(str(root), progress=progress)
 
     with_node(arguments, fetch)
@@ -127,7 +127,7 @@ def _realms(store: BlockStore, root: Cid, realm: str | None) -> set[str]:
 def gc(arguments: Namespace) -> int:
     """Remove all unpinned content, and report the free space."""
     with opened() as store:
-        with Progress("removing", "blocks") as progress:
+        with ProgressLine("removing", "blocks") as progress:
             freed = store.collect(progress=progress)
         usage = store.usage()
         disk = shutil.disk_usage(store.folder).free

@@ -22,7 +22,7 @@ def sized(size: int) -> str:
     return f"{size:,} bytes" if unit == 0 else f"{value:.1f} {UNITS[unit]}"
 
 
-class Progress:
+class ProgressLine:
     """A progress line that is erased at the end of the ``with`` block.
 
     Call it with the completed amount and the total, which is 0 if it is unknown.

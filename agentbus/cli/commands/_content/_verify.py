@@ -13,7 +13,7 @@ from agentbus.observability._terminal import listed_name
 
 from ..._output import line, note, record
 from ._local_store import opened, warn, with_node
-from ._progress import Progress, sized
+from ._progress import ProgressLine, sized
 
 
 def verify(arguments: Namespace) -> int:
@@ -21,7 +21,7 @@ def verify(arguments: Namespace) -> int:
     if not (folder := content_folder()).exists():
         warn(f"there was no content store at {folder}, so an empty one is checked. Check AGENTBUS_CONTENT")
     with opened(quiet=True) as store:
-        with Progress("checking") as progress:
+        with ProgressLine("checking") as progress:
             found = store.verify(repair=arguments.repair, progress=progress)
         left = damaged = _names(found.damaged)
         if arguments.repair and damaged:

@@ -98,11 +98,11 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
 
-    from ._runner import Command
+    from ._runner import LoadCommand
 
     agent, kind, text = _words(arguments)
     _settle(arguments)
-    command = Command(arguments, agent, kind, text)
+    command = LoadCommand(arguments, agent, kind, text)
     on_best_loop(command.run())
     return command.status
 

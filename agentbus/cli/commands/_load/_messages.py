@@ -20,7 +20,7 @@ _ENTRY = re.compile(r"[^\s,]")
 _LINES = "write one JSON object a line, or one array of them"
 
 
-class Text(NamedTuple):
+class MessageText(NamedTuple):
     """The JSON text of a message and its place in the input file. `where` is empty for the command line."""
 
     text: str
@@ -36,16 +36,16 @@ class Text(NamedTuple):
         return _NUMBER.sub(lambda found: str(number % int(found[1]) if found[1] else number), self.text)
 
 
-def read_texts(text: str | None, file: str | None) -> list[Text]:
+def read_texts(text: str | None, file: str | None) -> list[MessageText]:
     """Return the texts to send in rotation. Raises `UsageError`."""
     if text is not None and file is not None:
         raise UsageError("the messages are in --data: leave the JSON out")
     if file is None and text != "-":
-        return [Text("{}" if text is None else text)]
+        return [MessageText("{}" if text is None else text)]
     return _in(read_input("-"), STANDARD_INPUT) if file is None or file == "-" else _in(read_input(file), file)
 
 
-def told_as_text(texts: Sequence[Text]) -> str:
+def told_as_text(texts: Sequence[MessageText]) -> str:
     """Return a warning about text in braces that may be a misspelt placeholder, or an empty string."""
     braces = (_BRACES.findall(_NUMBER.sub("", text.text)) for text in texts if "{{" in text.text)
     first, *more = dict.fromkeys(each for found in braces for each in found) or ("",)
@@ -55,7 +55,7 @@ def told_as_text(texts: Sequence[Text]) -> str:
     return f"{first}{others} is sent as text: the message's number is {{{{number}}}}, its remainder {{{{number%100}}}}"
 
 
-def _in(text: str, name: str) -> list[Text]:
+def _in(text: str, name: str) -> list[MessageText]:
     """Split the text of a file into messages."""
     try:
         whole: Any = json.loads(text)
@@ -64,17 +64,19 @@ def _in(text: str, name: str) -> list[Text]:
         if found is None:
             # `splitlines` would also split at other line separators, which a JSON string may contain.
             lines = enumerate(text.split("\n"), 1)
-            found = [Text(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()]
+            found = [
+                MessageText(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()
+            ]
     else:
         entries = cast("list[Any]", whole) if isinstance(whole, list) else [whole]
         written = (json.dumps(entry, ensure_ascii=False) for entry in entries)
-        found = [Text(entry, f"{name}, message {number}") for number, entry in enumerate(written, 1)]
+        found = [MessageText(entry, f"{name}, message {number}") for number, entry in enumerate(written, 1)]
     if not found:
         raise UsageError(f"{name} has no message: {_LINES}")
     return found
 
 
-def _with_numbers(text: str, name: str) -> list[Text] | None:
+def _with_numbers(text: str, name: str) -> list[MessageText] | None:
     """Split an array or a single object that is valid JSON except for ``{{number}}`` placeholders.
 
     Returns None if the text must be read line by line. Raises `UsageError` for an invalid array.
@@ -90,12 +92,12 @@ def _with_numbers(text: str, name: str) -> list[Text] | None:
     except (ValueError, RecursionError):
         return None
     if not is_array:
-        return [Text(text.strip(), f"{name}, message 1")]
-    found: list[Text] = []
+        return [MessageText(text.strip(), f"{name}, message 1")]
+    found: list[MessageText] = []
     end = masked.index("[") + 1
     while (begin := _ENTRY.search(masked, end)) is not None and begin[0] != "]":
         _, end = decoder.raw_decode(masked, begin.start())
-        found.append(Text(text[begin.start() : end], f"{name}, message {len(found) + 1}"))
+        found.append(MessageText(text[begin.start() : end], f"{name}, message {len(found) + 1}"))
     return found
 
 
@@ -104,7 +106,7 @@ def _unquoted(line: str) -> str:
     return line[1:-1].replace('""', '"') if line.startswith('"{""') and line.endswith('}"') else line
 
 
-class Numbered(Generic[M]):
+class MessageTemplates(Generic[M]):
     """Builds the message for each message number. A message without a placeholder is built only once.
 
     Args:
@@ -115,7 +117,7 @@ class Numbered(Generic[M]):
         UsageError: a text is not a valid message. The error names the line.
     """
 
-    def __init__(self, texts: Sequence[Text], make: Callable[[str], M]) -> None:
+    def __init__(self, texts: Sequence[MessageText], make: Callable[[str], M]) -> None:
         self._texts = texts
         self._make = make
         first = [self._made(text, number) for number, text in enumerate(texts)]
@@ -126,7 +128,7 @@ class Numbered(Generic[M]):
         ready = self._ready[place]
         return self._make(self._texts[place].of(number)) if ready is None else ready
 
-    def _made(self, text: Text, number: int) -> M:
+    def _made(self, text: MessageText, number: int) -> M:
         written, where = text.of(number), f"{text.where}: " if text.where else ""
         if wrong := _MEANT.search(written):
             raise UsageError(f"{where}{wrong[0]} is no number of a message: write {{{{number}}}} or {{{{number%100}}}}")

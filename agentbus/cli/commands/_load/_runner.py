@@ -16,11 +16,10 @@ from rich.console import Console
 
 from agentbus.load import _report as report
 from agentbus.load._generator import Generator
-from agentbus.load._max_rate_runner import Finder as Search
-from agentbus.load._max_rate_runner import Finding
-from agentbus.load._rates import Rate, read_rate
-from agentbus.load._result import Found
-from agentbus.load._test_run import Plan, trial
+from agentbus.load._max_rate_runner import MaxRateResult, MaxRateRunner
+from agentbus.load._rates import SendRate, read_rate
+from agentbus.load._result import LoadResult
+from agentbus.load._test_run import LoadPlan, trial
 from agentbus.load._thresholds import Condition, read_condition, read_limit
 from agentbus.observability._terminal import printable
 from agentbus.runtime._signals import on_signal
@@ -30,7 +29,7 @@ from ..._error_output import UsageError
 from ..._framed_request import asker
 from ..._types._registry import load_types
 from ._messages import read_texts, told_as_text
-from ._targets import Finder, Make
+from ._targets import Make, TargetResolver
 
 NAME = "agentbus-load"
 INTERRUPTED = 130
@@ -54,7 +53,7 @@ def _check_page(file: Path) -> None:
         raise UsageError(f"--plot {str(file)!r}: you may not write there")
 
 
-class Command:
+class LoadCommand:
     """One run of ``agentbus load``.
 
     Args:
@@ -87,13 +86,13 @@ class Command:
         self._stop = asyncio.Event()
         self._last = (0, 0, 0)
 
-    def _planned(self) -> Plan:
+    def _planned(self) -> LoadPlan:
         arguments = self._arguments
         rate = _read(read_rate, arguments.rate)
         if rate is not None and rate[0] != rate[1] and self._limit is not None:
             raise UsageError(f"--find begins at one rate: write --rate {rate[0]:g}, or leave it out")
-        return Plan(
-            rate=Rate(*rate, arguments.duration) if rate else None,
+        return LoadPlan(
+            rate=SendRate(*rate, arguments.duration) if rate else None,
             duration_s=arguments.duration,
             in_flight=arguments.in_flight,
             timeout_s=arguments.timeout,
@@ -104,7 +103,7 @@ class Command:
         arguments = self._arguments
         known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
         async with asker(arguments, NAME) as node:
-            finder = Finder(node, arguments, known, self._agent, self._kind, self._texts)
+            finder = TargetResolver(node, arguments, known, self._agent, self._kind, self._texts)
             make = await finder.find()
             names = await finder.names()
             if text := told_as_text(self._texts):
@@ -121,9 +120,9 @@ class Command:
                 hear_no_more()
         self._tell(found, finding)
 
-    async def _search(self, make: Make, names: dict[int, str], limit: Condition) -> Finding:
+    async def _search(self, make: Make, names: dict[int, str], limit: Condition) -> MaxRateResult:
         rate = self._plan.rate
-        search = Search(make, limit, self._plan, names, self._stop, self._begin, self._progress, self._step)
+        search = MaxRateRunner(make, limit, self._plan, names, self._stop, self._begin, self._progress, self._step)
         return await search.find((rate.first or rate.last) if rate and self._arguments.begin else None)
 
     # -- progress --------------------------------------------------------------------------------------------------
@@ -142,17 +141,17 @@ class Command:
             f"under way {generator.open}  p50 {middle}  p99 {high}"
         )
 
-    def _begin(self, plan: Plan) -> None:
+    def _begin(self, plan: LoadPlan) -> None:
         output.note(f"test: {plan.asked}, for {plan.duration_s:,.1f} s")
 
-    def _step(self, found: Found, held: bool) -> None:
+    def _step(self, found: LoadResult, held: bool) -> None:
         assert self._limit is not None
         came = "holds" if held else "is broken" + (", but the generator was held up" if found.spoiled else "")
         output.note(f"{found.asked}: {report.measured(self._limit, found)}: {self._limit.text} {came}")
 
     # -- results ---------------------------------------------------------------------------------------------------
 
-    def _tell(self, found: Found | None, finding: Finding | None) -> None:
+    def _tell(self, found: LoadResult | None, finding: MaxRateResult | None) -> None:
         lines = report.told(finding) if finding is not None else []
         true = [each for each in self._fail_if if found is not None and each.holds(found)]
         late = next((each for each in true if each.percentile), None)
@@ -171,7 +170,7 @@ class Command:
         nothing = found is None or not found.succeeded or unfinished
         self.status = INTERRUPTED if self._stop.is_set() else int(bool(true) or nothing)
 
-    def _show(self, found: Found | None, lines: list[str], *, judged: bool) -> None:
+    def _show(self, found: LoadResult | None, lines: list[str], *, judged: bool) -> None:
 
         console = Console(width=None if sys.stdout.isatty() else 160)
         with console.capture() as shown:  # On a broken pipe, rich itself would exit with status 1.
@@ -181,7 +180,9 @@ class Command:
                 console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
         output.styled(shown.get().rstrip("\n"))
 
-    def _document(self, found: Found | None, finding: Finding | None, true: list[Condition]) -> dict[str, object]:
+    def _document(
+        self, found: LoadResult | None, finding: MaxRateResult | None, true: list[Condition]
+    ) -> dict[str, object]:
         told: dict[str, object] = found.document() if found is not None else {}
         told["failed"] = [each.text for each in true]
         if finding is not None:

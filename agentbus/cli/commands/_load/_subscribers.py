@@ -10,14 +10,14 @@ from typing import Any, NamedTuple
 
 from agentbus._subjects import matches, placed
 from agentbus.errors import meant
-from agentbus.load._subscriber_statistics import Heard
+from agentbus.load._subscriber_statistics import SubscriberCounts
 
 from ..._discovery import Census, Service
 
 _HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, durable ([^,]+))?")
 
 
-class Ear(NamedTuple):
+class EventSubscriber(NamedTuple):
     """A behavior of an agent that subscribes to events.
 
     Attributes:
@@ -45,20 +45,20 @@ class Ear(NamedTuple):
         return self.topic in (None, topic)
 
 
-def read_ears(services: Iterable[Service]) -> list[Ear]:
+def read_subscribers(services: Iterable[Service]) -> list[EventSubscriber]:
     """Return the event subscriptions of the services."""
-    ears: list[Ear] = []
+    ears: list[EventSubscriber] = []
     for service in services:
         for name, told in service.behaviors.items():
             if found := _HEARS.fullmatch(told):
                 kind, topic, queue, durable = found.groups()
                 topic = "" if topic == "none" else topic
                 pool = (durable or queue or "").replace("{agent}", service.name)
-                ears.append(Ear(service.name, name, service.node, kind, topic, pool, bool(durable)))
+                ears.append(EventSubscriber(service.name, name, service.node, kind, topic, pool, bool(durable)))
     return ears
 
 
-def heard_types(ears: Sequence[Ear], kind: str) -> str:
+def heard_types(ears: Sequence[EventSubscriber], kind: str) -> str:
     """Describe the event types that have subscribers, and suggest a correction for `kind`."""
     if not ears:
         return "No events are heard there"
@@ -67,7 +67,7 @@ def heard_types(ears: Sequence[Ear], kind: str) -> str:
     return f"Events are heard of {', '.join(types)}{meant(kind, others)}"
 
 
-class Statistics(Census):
+class SubscriberCensus(Census):
     """Collects the replies to one request for the statistics of subscribers.
 
     Args:
@@ -80,13 +80,15 @@ class Statistics(Census):
         heard: the counts of the behaviors that receive the events.
     """
 
-    def __init__(self, ears: Sequence[Ear], realm: str, topic: str | None, awaited: Collection[str]) -> None:
+    def __init__(
+        self, ears: Sequence[EventSubscriber], realm: str, topic: str | None, awaited: Collection[str]
+    ) -> None:
         super().__init__()
         self._ears = {(ear.agent, ear.behavior): ear for ear in ears}
         self._realm = realm
         self._topic = topic
         self._awaited = set(awaited)
-        self.heard: list[Heard] = []
+        self.heard: list[SubscriberCounts] = []
 
     @property
     def complete(self) -> bool:
@@ -104,10 +106,10 @@ class Statistics(Census):
                     self.heard.append(self._read(ear, node, counts))
                     self._awaited.discard(self.heard[-1].node)
 
-    def _read(self, ear: Ear, node: str, counts: dict[str, Any]) -> Heard:
+    def _read(self, ear: EventSubscriber, node: str, counts: dict[str, Any]) -> SubscriberCounts:
         behavior, more = f"{ear.agent}.{ear.behavior}", counts["data"]
         label = f"{node}, {behavior}"
         failed, dropped = counts["num_errors"], more["dropped"] + more["expired"]
         given_up = more["dead_lettered"] if ear.durable else failed + dropped
         group = behavior if self._topic is None else ear.pool or label
-        return Heard(label, group, more["handled"], failed, dropped, given_up)
+        return SubscriberCounts(label, group, more["handled"], failed, dropped, given_up)

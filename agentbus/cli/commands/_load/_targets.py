@@ -21,10 +21,10 @@ from agentbus.errors import (
     SchemaMismatch,
     Unauthorized,
 )
-from agentbus.load._event_targets import DurableEvents, Events, Look
-from agentbus.load._generator import Sending
-from agentbus.load._subscriber_statistics import Heard
-from agentbus.load._targets import Parts, Plain, Requests, Target
+from agentbus.load._event_targets import DurableEvents, LiveEvents, StatisticsPoller
+from agentbus.load._generator import ScheduledMessage
+from agentbus.load._subscriber_statistics import SubscriberCounts
+from agentbus.load._targets import JsonRequests, Requests, StreamingRequests, Target
 from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.runtime._node import Node
 
@@ -34,13 +34,13 @@ from ..._error_output import UsageError
 from ..._types._endpoint_lookup import DISCOVERY_S, endpoint_of, link_of
 from ..._types._registry import KnownTypes, only
 from ..._types._type_descriptions import described_by, learn_signed
-from ._messages import Numbered, Text
-from ._subscribers import Ear, Statistics, heard_types, read_ears
+from ._messages import MessageTemplates, MessageText
+from ._subscribers import EventSubscriber, SubscriberCensus, heard_types, read_subscribers
 
 Make = Callable[[], Target[Any]]
 
 
-class Finder:
+class TargetResolver:
     """Uses discovery to find out how to send a message type to an agent.
 
     Args:
@@ -52,7 +52,7 @@ class Finder:
     """
 
     def __init__(
-        self, node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, texts: Sequence[Text]
+        self, node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, texts: Sequence[MessageText]
     ) -> None:
         self._node = node
         self._arguments = arguments
@@ -103,14 +103,14 @@ class Finder:
 
     async def _requests(self) -> Make:
         node, known, agent, timeout_s = self._node, self._known, self._agent, self._arguments.timeout
-        checked: list[Numbered[Message]] = []
+        checked: list[MessageTemplates[Message]] = []
         endpoint = await endpoint_of(
             node, self._arguments, known, agent, self._kind, lambda name: checked.append(self._messages(name))
         )
         if not (checked and endpoint.frames and known.get(endpoint.reply)):
             return await self._plain(endpoint.subject)
         messages, reply = checked[0], known.kind(endpoint.reply)
-        parts = partial(Parts, node, messages, reply, agent, timeout_s)
+        parts = partial(StreamingRequests, node, messages, reply, agent, timeout_s)
         whole = partial(Requests, node, messages, reply, agent, timeout_s)
         if self._arguments.pattern == "parts":
             return await _tried(parts)
@@ -129,19 +129,19 @@ class Finder:
                 raise
             return await self._plain(endpoint.subject)
 
-    def _messages(self, full_name: str) -> Numbered[Message]:
-        return Numbered(self._texts, lambda text: self._known.parsed(full_name, text))
+    def _messages(self, full_name: str) -> MessageTemplates[Message]:
+        return MessageTemplates(self._texts, lambda text: self._known.parsed(full_name, text))
 
     async def _plain(self, subject: str) -> Make:
-        messages: Numbered[object] = Numbered(self._texts, read_json)
-        return await _tried(partial(Plain, self._node, messages, subject, self._arguments.timeout))
+        messages: MessageTemplates[object] = MessageTemplates(self._texts, read_json)
+        return await _tried(partial(JsonRequests, self._node, messages, subject, self._arguments.timeout))
 
     # -- events ----------------------------------------------------------------------------------------------------
 
-    async def _ears(self) -> list[Ear]:
-        return read_ears(await self._services())
+    async def _ears(self) -> list[EventSubscriber]:
+        return read_subscribers(await self._services())
 
-    def _wanted(self, ears: Sequence[Ear]) -> list[Ear]:
+    def _wanted(self, ears: Sequence[EventSubscriber]) -> list[EventSubscriber]:
         """Return the subscribers that match the type and ``--pattern``."""
         full_name = only(self._kind, {ear.type for ear in ears})
         wanted = {"event": False, "durable": True}.get(self._arguments.pattern or "")
@@ -151,7 +151,7 @@ class Finder:
             if (ear.type == full_name if full_name else ear.behavior == self._kind) and wanted in (None, ear.durable)
         ]
 
-    async def _events(self, ears: Sequence[Ear], there: Sequence[Ear]) -> Make:
+    async def _events(self, ears: Sequence[EventSubscriber], there: Sequence[EventSubscriber]) -> Make:
         if not ears:
             who = f"agent {self._agent!r} hears" if self._agent else "the agents hear"
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
@@ -174,34 +174,36 @@ class Finder:
         look = self._look([each for each in ears if each.durable == ear.durable], None if by_name else topic)
         given = (self._node, messages, topic, look, self._arguments.timeout)
         return (
-            partial(DurableEvents, *given) if ear.durable else partial(Events, *given, self._agent if by_name else "")
+            partial(DurableEvents, *given)
+            if ear.durable
+            else partial(LiveEvents, *given, self._agent if by_name else "")
         )
 
-    async def _learn(self, ear: Ear) -> None:
+    async def _learn(self, ear: EventSubscriber) -> None:
         if self._arguments.identity is not None:
             await learn_signed(self._node, self._known, ear.agent)
             return
         files = await described_by(self._link, self._arguments.realm, ear.agent)
         self._known.add_set(files.SerializeToString(), f"what agent {ear.agent!r} describes")
 
-    def _look(self, ears: Sequence[Ear], topic: str | None) -> Look:
+    def _look(self, ears: Sequence[EventSubscriber], topic: str | None) -> StatisticsPoller:
         """Return a poller for the statistics of these behaviors. It returns nothing while the broker is down."""
 
-        async def ask(awaited: Collection[str]) -> list[Heard]:
-            statistics = Statistics(ears, self._arguments.realm, topic, awaited)
+        async def ask(awaited: Collection[str]) -> list[SubscriberCounts]:
+            statistics = SubscriberCensus(ears, self._arguments.realm, topic, awaited)
             timeout_s = max(DISCOVERY_S, self._arguments.timeout if awaited else 0.0)
             with suppress(AgentBusError):
                 await self._link.collect(self._subject("STATS"), timeout_s=timeout_s, census=statistics)
             return statistics.heard
 
-        return Look(ask)
+        return StatisticsPoller(ask)
 
 
 async def _tried(make: Make) -> Make:
     """Send one trial request, and return `make`. Raises if the request cannot be answered."""
     now = time.monotonic()
     try:
-        await make().act(Sending(0, now, now))
+        await make().act(ScheduledMessage(0, now, now))
     except (DeadlineExceeded, NoResponders, NotConnected, SchemaMismatch, Unauthorized):
         raise
     except AgentBusError:

@@ -13,7 +13,7 @@ from time import time
 
 from agentbus.observability import _log_setup as logs
 
-from ..._common_options import Act, add_acts, count, port, tell, whole_seconds
+from ..._common_options import Subcommand, add_subcommands, count, port, tell, whole_seconds
 from ..._error_output import UsageError
 from . import _change
 from ._init_options import add_founding, demands_of, files_of, layout_of
@@ -21,20 +21,22 @@ from ._realm_sync import pushed, take_over
 
 
 def configure(parser: ArgumentParser) -> None:
-    add_acts(
+    add_subcommands(
         parser,
         {
-            "init": Act(summary="create a realm in a folder", configure=_init_words, execute=_init),
-            "show": Act(summary="show a realm's members, votes and settings", configure=_folder, execute=_show),
-            "change": Act(
+            "init": Subcommand(summary="create a realm in a folder", configure=_init_words, execute=_init),
+            "show": Subcommand(summary="show a realm's members, votes and settings", configure=_folder, execute=_show),
+            "change": Subcommand(
                 summary="add or remove buckets, jobs and escrow ledgers, or add servers",
                 configure=_change.configure,
                 execute=_change.execute,
             ),
-            "push": Act(summary="send the realm's current settings to the servers", configure=_folder, execute=_push),
-            "renew": Act(summary="renew the servers' TLS certificate", configure=_renew_words, execute=_renew),
-            "rotate": Act(summary="replace the signing key of a role", configure=_rotate_words, execute=_rotate),
-            "token": Act(
+            "push": Subcommand(
+                summary="send the realm's current settings to the servers", configure=_folder, execute=_push
+            ),
+            "renew": Subcommand(summary="renew the servers' TLS certificate", configure=_renew_words, execute=_renew),
+            "rotate": Subcommand(summary="replace the signing key of a role", configure=_rotate_words, execute=_rotate),
+            "token": Subcommand(
                 summary="create a one-time token that admits one node", configure=_token_words, execute=_token
             ),
         },

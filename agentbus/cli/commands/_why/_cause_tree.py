@@ -34,7 +34,7 @@ class Branch(NamedTuple):
     hidden: int = 0
 
 
-class Tree:
+class CauseTree:
     """A chain of messages as a tree of causes and effects.
 
     Args:
@@ -97,7 +97,7 @@ class Tree:
         return chosen
 
 
-def records(chain: Chain, tree: Tree) -> Iterator[Mapping[str, Any]]:
+def records(chain: Chain, tree: CauseTree) -> Iterator[Mapping[str, Any]]:
     """Yield the messages as JSON records. A message that no node has stored has only its ID and its replies."""
     for here, _, _ in tree.branches(tree.size):
         facts = {"id": here, "wanted": here == tree.wanted, "sender": sender_of(here)}
@@ -111,7 +111,7 @@ def records(chain: Chain, tree: Tree) -> Iterator[Mapping[str, Any]]:
         yield {**facts, "known": True, **told, "node": chain.nodes[here], "answers": answers}
 
 
-def rows(chain: Chain, tree: Tree, realm: str, limit: int) -> Iterator[tuple[str, str, str, str]]:
+def rows(chain: Chain, tree: CauseTree, realm: str, limit: int) -> Iterator[tuple[str, str, str, str]]:
     """Yield the messages as rows for `COLUMNS`."""
     for here, lasts, hidden in tree.branches(limit):
         above = "".join("   " if last else "│  " for last in lasts[:-1])

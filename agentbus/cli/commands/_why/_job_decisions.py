@@ -13,7 +13,7 @@ from agentbus.errors import NoResponders
 
 from ..._common_options import again
 from ..._connection import linked
-from ..._output import Screen
+from ..._output import LiveTable
 
 COLUMNS = ("TIME", "AGENT", "NODE", "DECISION", "DETAILS")
 JOB_COLUMNS = ("TIME", "JOB", "OUTCOME", "DETAILS")
@@ -33,7 +33,7 @@ async def show_newest(arguments: Namespace) -> None:
             about = again(arguments, "why", known[-1]["job"])
             text = f"no job has ended yet, or their buyers have ended: ask for one by its id: {about}"
         raise NoResponders(text)
-    with Screen(JOB_COLUMNS, (), live=False) as screen:
+    with LiveTable(JOB_COLUMNS, (), live=False) as screen:
         if arguments.json:
             screen.records(entries)
         else:
@@ -55,7 +55,7 @@ async def show(arguments: Namespace) -> None:
 
 def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
     """Print the decisions about a job."""
-    with Screen(COLUMNS, (), live=False) as screen:
+    with LiveTable(COLUMNS, (), live=False) as screen:
         if as_json:
             screen.records(entries)
         else:

@@ -11,9 +11,9 @@ from typing import Any
 from agentbus._subjects import Subjects
 from agentbus.errors import NoResponders
 
-from ..._connection import Link, linked
-from ..._output import Screen, line, note
-from ._cause_tree import COLUMNS, Tree, records, rows
+from ..._connection import CommandConnection, linked
+from ..._output import LiveTable, line, note
+from ._cause_tree import COLUMNS, CauseTree, records, rows
 from ._chain_search import Chain
 from ._job_decisions import read_decisions, show_decisions
 
@@ -25,7 +25,7 @@ async def explain(arguments: Namespace) -> None:
     """Query all nodes and print the result. Raises `NoResponders` if no node knows the ID."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         decisions, chain = await _asked(link, arguments)
-    tree = Tree(chain) if chain is not None and chain.known else None
+    tree = CauseTree(chain) if chain is not None and chain.known else None
     if not decisions and tree is None:
         text = f"no node of realm {arguments.realm!r} knows of job {arguments.id!r}, or of a message with that id"
         raise NoResponders(f"{text}: nodes forget the oldest, and end")
@@ -34,12 +34,12 @@ async def explain(arguments: Namespace) -> None:
     if chain is None or tree is None:
         return
     if arguments.json:
-        with Screen(COLUMNS, (), live=False) as screen:
+        with LiveTable(COLUMNS, (), live=False) as screen:
             screen.records(records(chain, tree))
         return
     if decisions:
         line("")
-    with Screen(COLUMNS, (), live=False) as screen:
+    with LiveTable(COLUMNS, (), live=False) as screen:
         guides = {} if can_write("├└│─") else GUIDES
         drawn = rows(chain, tree, arguments.realm, arguments.limit)
         screen.rows([(at, message.translate(guides), *more) for at, message, *more in drawn])
@@ -58,7 +58,7 @@ def can_write(text: str) -> bool:
     return True
 
 
-async def _asked(link: Link, arguments: Namespace) -> tuple[Sequence[dict[str, Any]], Chain | None]:
+async def _asked(link: CommandConnection, arguments: Namespace) -> tuple[Sequence[dict[str, Any]], Chain | None]:
     """Return the decisions and the chain for an ID. For a job, the chain is returned only with ``--tree``.
 
     Nodes of earlier versions report only decisions, and do not reply if they have none. Both queries therefore run
@@ -83,7 +83,7 @@ async def _asked(link: Link, arguments: Namespace) -> tuple[Sequence[dict[str, A
         await asyncio.gather(decisions, chain, return_exceptions=True)
 
 
-async def _chain(link: Link, subject: str, message_id: str, timeout_s: float) -> Chain:
+async def _chain(link: CommandConnection, subject: str, message_id: str, timeout_s: float) -> Chain:
     chain = Chain(message_id)
     while questions := chain.questions():
         for told in await asyncio.gather(*(link.collect(subject, each, timeout_s=timeout_s) for each in questions)):
