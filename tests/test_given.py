@@ -68,7 +68,7 @@ def test_one_name_is_not_its_letters() -> None:
 def test_a_time_is_no_duration() -> None:
     for seconds in (time.time(), time.time() + 3600, time.time() * 1000, time.time() - 9 * 365 * 86400):
         assert given.is_time(seconds)
-        with pytest.raises(ConfigurationError, match=r"for_s=.* is a time: give the number of seconds from now"):
+        with pytest.raises(ConfigurationError, match=r"for_s=.* is a time\. Pass the number of seconds from now"):
             given.check_duration("for_s", seconds)
     for seconds in (0.0, 3600.0, 1e9, 30 * 365 * 86400.0, float("inf")):
         given.check_duration("limit_s", seconds)

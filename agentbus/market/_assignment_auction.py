@@ -185,7 +185,7 @@ class AssignmentAuctioneer:
         return self._finish() if self.epsilon == 1 else self._next_phase(now)
 
     def _next_phase(self, now: float) -> list[Call | Assigned]:
-        """All bidders are assigned with this epsilon. Begins again with a smaller one, and keeps the prices."""
+        """Start a phase with a smaller epsilon and the same prices, after all bidders were assigned."""
         self.epsilon = max(1, self.epsilon // SCALE_DOWN)
         self._owners = [None] * self.n
         self._free = self.n
@@ -230,7 +230,9 @@ def assign(values: Sequence[Sequence[int]], side: Side = Side.HIGHEST) -> list[i
     rows, columns = len(values), len(values[0])
     for row in values:
         if len(row) != columns:
-            raise ConfigurationError(f"{len(row)} values for {columns} lots: give each bidder a value for each lot")
+            raise ConfigurationError(
+                f"a row has {len(row)} values for {columns} lots. Give each bidder a value for each lot"
+            )
     if rows > columns:  # swap the roles, so that lots bid for bidders
         found: list[int | None] = [None] * rows
         for lot, bidder in enumerate(_auctioned([list(lot) for lot in zip(*values, strict=True)], side)):
@@ -281,11 +283,11 @@ def _row(values: object) -> list[int]:
     if row is None:
         raise ConfigurationError(f"{shown(values)} is not a bidder's row of values: {TABLE}")
     if not row:
-        raise ConfigurationError("0 values: give each bidder a value for each lot")
+        raise ConfigurationError("a row has 0 values. Give each bidder a value for each lot")
     found: list[int] = []
     for value in row:
         amount = whole(value)
         if amount is None or abs(amount) > MAX_AMOUNT:
-            raise ConfigurationError(f"{shown(value)} is not a whole number that fits 64 bits: round values to ticks")
+            raise ConfigurationError(f"{shown(value)} is not a whole number that fits 64 bits. Round values to ticks")
         found.append(amount)
     return found

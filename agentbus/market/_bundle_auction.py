@@ -128,7 +128,7 @@ class BundleAgent:
         self._due_s = now
 
     def handle(self, event: Beliefs | Tick, now: float) -> list[Tell]:
-        """Handles the message of a neighbour, or begins the round that is due."""
+        """Handle a neighbour's message, or start the round that is due."""
         match event:
             case Beliefs():
                 self._hear(event)
@@ -222,7 +222,7 @@ class BundleAgent:
     def _hear(self, news: Beliefs) -> None:
         sender, now_of = news.sender, news.heard.get(news.sender, 0)
         if sender == self.name or now_of < self._heard.get(sender, 0):
-            return  # its own message, or older than the present information on the sender
+            return  # its own message, or an outdated one
         for task, mine in self._claims.items():
             theirs = news.claims.get(task, NOBODY)
             if theirs is mine or theirs == mine or not isfinite(theirs.bid):

@@ -13,16 +13,16 @@ from ._model import Tick
 
 
 class Rounds:
-    """Delivers the messages between agents, round by round.
+    """Simulates the network of a CBBA team by delivering its messages round by round.
 
     Args:
-        agents: the team.
-        rng: the source of random numbers; None: a new one with seed 0.
-        loss: the share of lost messages, 0 to 1.
-        delay: the longest random delay of a message, in rounds; later messages may overtake it.
+        agents: The team.
+        rng: The source of random numbers. The default is a new generator with seed 0.
+        loss: The fraction of messages that are lost, 0 to 1.
+        delay: The longest random delay of a message in rounds. Later messages may overtake a delayed one.
 
     Attributes:
-        messages: the number of sent messages.
+        messages: The number of messages sent.
     """
 
     def __init__(

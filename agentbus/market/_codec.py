@@ -1,5 +1,7 @@
-"""Converts the values of agreements to protobuf and back. Received values are not trusted: the machine refuses invalid
-ones, and a `Demand` can't have contradictory terms."""
+"""Converts the values of agreements to protobuf and back.
+
+Received values are not trusted. `Agreement` refuses invalid events, and a `Demand` with contradictory terms.
+"""
 
 from __future__ import annotations
 

@@ -144,7 +144,7 @@ class CommitReveal:
         if self._revealing:
             return Refusal(party=who, reason=Reason.TOO_LATE, text="no more commitments are taken")
         if not _is_bytes(digest):
-            wrong = f"digest={shown(digest)} is of type {type(digest).__name__}: send the bytes of commitment(...)"
+            wrong = f"digest={shown(digest)} is of type {type(digest).__name__}. Send the bytes of commitment(...)"
             return Refusal(party=who, reason=Reason.NOT_A_COMMITMENT, text=wrong)
         if len(digest) != DIGEST_BYTES:
             return Refusal(party=who, reason=Reason.NOT_A_COMMITMENT, text=f"{len(digest)} bytes, not {DIGEST_BYTES}")
@@ -169,7 +169,9 @@ class CommitReveal:
         if wrong is not None:
             return wrong
         if not _is_bytes(reveal.nonce):
-            wrong_type = f"nonce is of type {type(reveal.nonce).__name__}: send the bytes that the commitment has"
+            wrong_type = (
+                f"nonce is of type {type(reveal.nonce).__name__}. Send the bytes that were used for the commitment"
+            )
             return Refusal(party=who, reason=Reason.MISMATCH, text=wrong_type)
         if not MIN_NONCE <= len(reveal.nonce) <= MAX_NONCE or not compare_digest(
             commitment(self.lot, who, reveal.amount, reveal.nonce), self._digests[who]

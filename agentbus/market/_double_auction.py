@@ -43,14 +43,14 @@ class Order:
     """A limit order, and the event that places it.
 
     Attributes:
-        order_id: unique among the orders in the book.
-        trader: the owner.
-        side: buy or sell.
-        price: the most that a buyer pays, or the least that a seller takes, for one unit, in ticks.
-        quantity: the number of units, at least 1; for a waiting order those that are left.
+        order_id: An id that is unique among the orders in the book.
+        trader: The owner of the order.
+        side: Whether the order buys or sells.
+        price: The highest buying price or lowest selling price of one unit, in ticks.
+        quantity: The number of units, at least 1. For a resting order, this is the remaining quantity.
 
     Raises:
-        ConfigurationError: an invalid side.
+        ConfigurationError: The side is invalid.
     """
 
     order_id: str
@@ -135,11 +135,7 @@ class OrderBook:
             self.remove(order_id)
 
     def remove(self, order_id: str) -> Order:
-        """Removes an order, and returns it.
-
-        Raises:
-            KeyError: there is no order of that id.
-        """
+        """Remove an order and return it. Raises `KeyError` if no order has this id."""
         order = self._orders.pop(order_id)
         level = self._levels[order.side, order.price]
         del level[order_id]
@@ -176,14 +172,14 @@ DoubleAuctionEvent = Order | Cancel | Tick
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trade:
-    """Effect: a trade.
+    """Effect: two orders have traded.
 
     Attributes:
-        buyer, seller: the traders.
-        buy_id, sell_id: their orders.
-        price: the price of one unit, in ticks: that of the waiting order.
-        quantity: the number of units.
-        resting: the id of the order that was waiting.
+        buyer, seller: The traders.
+        buy_id, sell_id: The ids of their orders.
+        price: The price of one unit in ticks, which is the price of the resting order.
+        quantity: The number of units.
+        resting: The id of the order that was in the book.
     """
 
     buyer: str
@@ -236,7 +232,7 @@ class DoubleAuction:
         self, *, closes_s: float | None = None, max_orders: int = MAX_ORDERS, max_per_trader: int = MAX_PER_TRADER
     ) -> None:
         if closes_s is not None and isnan(number("closes_s", closes_s)):
-            raise ConfigurationError("closes_s is not a number: give a time, or None")
+            raise ConfigurationError("closes_s is not a number. Pass a time, or None")
         self.book = OrderBook()
         self.closes_s = closes_s
         self.closed = False

@@ -225,14 +225,18 @@ def wrong_amount(
         if isinstance(meant, float) and meant.is_integer():
             text = f"{what}={shown(amount)}: a float above 2^53 may have been rounded, so give an int"
         elif isinstance(meant, list):
-            text += ": give one element, array[0].item()"
+            text += ". Pass one element, such as array[0].item()"
         return Refusal(party=party, reason=Reason.NOT_AN_AMOUNT, text=text)
     if amount < 0:
-        return Refusal(party=party, reason=Reason.NEGATIVE, text=f"{what}={shown(amount)}: use {least} or more")
+        return Refusal(
+            party=party, reason=Reason.NEGATIVE, text=f"{what}={shown(amount)} is negative. Use {least} or more"
+        )
     if amount < least:
-        return Refusal(party=party, reason=Reason.TOO_LITTLE, text=f"{what}={amount}: use {least} or more")
+        return Refusal(party=party, reason=Reason.TOO_LITTLE, text=f"{what}={amount} is too small. Use {least} or more")
     if amount > MAX_AMOUNT:
-        return Refusal(party=party, reason=Reason.TOO_LARGE, text=f"{what}={shown(amount)}: use {MAX_AMOUNT} or less")
+        return Refusal(
+            party=party, reason=Reason.TOO_LARGE, text=f"{what}={shown(amount)} is too large. Use {MAX_AMOUNT} or less"
+        )
     return None
 
 
@@ -255,7 +259,7 @@ class Ticks:
     def __init__(self, size: Decimal | str | float) -> None:
         self.size = _decimal(size)
         if self.size <= 0:
-            raise ConfigurationError(f"a tick of {size} is worth nothing: give a number above 0")
+            raise ConfigurationError(f"a tick of {size} is worth nothing. Use a number above 0")
 
     def amount(self, price: Decimal | str | float) -> int:
         """The amount of a price, in ticks.
@@ -272,7 +276,7 @@ class Ticks:
             raise ConfigurationError(f"{value} is not from 0 to {MAX_AMOUNT} ticks of {self.size}")
         amount = int(ticks)
         if amount * self.size != value:
-            raise ConfigurationError(f"{value} is not a whole number of ticks of {self.size}: round it first")
+            raise ConfigurationError(f"{value} is not a whole number of ticks of {self.size}. Round it first")
         return amount
 
     def price(self, amount: int) -> Decimal:

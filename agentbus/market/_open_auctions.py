@@ -86,7 +86,7 @@ class DutchAuction:
 
     @property
     def price(self) -> int:
-        """The present price."""
+        """The current price."""
         moved = self.opening - self.side.sign * self.step * max(self._beat, 0)
         return moved if self.side.reaches(moved, self.reserve) else self.reserve
 

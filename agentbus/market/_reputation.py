@@ -205,19 +205,19 @@ class Reputation:
 
 
 def expected_gain(value: float, trust: Mapping[str, float], *, newcomer: float = 0.1) -> Callable[[Offered], float]:
-    """A score by price and reputation, for `agentbus.awards.best`: the expected gain of a buyer that pays only for
-    finished jobs, ``probability * (value - bid)``.
+    """Return a score for `agentbus.awards.best` that combines price and reputation.
 
-    The probability that a bidder does the job is its trust, divided by the median of all agents with trust; at most 1,
-    and at least that of a newcomer. An agent that is listed without trust has the probability 0.
+    The score is the expected gain of a buyer that pays only for finished jobs, ``probability * (value - bid)``. The
+    probability that a bidder finishes the job is its trust divided by the median of all positive trust values. It is
+    limited to the range from `newcomer` to 1. An agent that is listed with zero trust has the probability 0.
 
     Args:
-        value: the value of the finished job, in the units of the bids.
-        trust: the result of `Reputation.trust`. It is read at each call, so that it may be updated in place.
-        newcomer: the probability for an agent that is not listed, 0 to 1.
+        value: The value of the finished job, in the units of the bids.
+        trust: The result of `Reputation.trust`. It is read at each call, so you can update it in place.
+        newcomer: The probability for an agent that is not listed, 0 to 1.
 
     Raises:
-        ConfigurationError: an invalid number.
+        ConfigurationError: A number is invalid.
     """
     value, newcomer = number("value", value), number("newcomer", newcomer)
     if not 0.0 <= newcomer <= 1.0 or not 0.0 < value < inf:

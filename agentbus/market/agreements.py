@@ -205,21 +205,21 @@ AgreementEffect = Instruct | Moved | Refusal
 
 
 class Agreement:
-    """One demand, from one party's point of view.
+    """The state machine of one agreement, from one party's point of view.
 
     Args:
-        demand: the demand.
+        demand: The buyer's demand and its terms.
 
     Attributes:
-        state: the present state.
-        offers: the last offer of each provider.
-        accepted: the accepted offer.
-        usage: the reported usage.
-        contest: the dispute.
-        paid: the provider's payment after a settlement or ruling, in ticks.
+        state: The current state.
+        offers: The last offer of each provider.
+        accepted: The accepted offer.
+        usage: The reported usage.
+        contest: The dispute, if there is one.
+        paid: The provider's payment in ticks, after a settlement or ruling.
 
     Raises:
-        ConfigurationError: contradictory terms.
+        ConfigurationError: The terms are contradictory.
     """
 
     def __init__(self, demand: Demand) -> None:
@@ -251,7 +251,7 @@ class Agreement:
         return sorted(self.offers.values(), key=lambda offer: offer.price)
 
     def next_deadline(self) -> float | None:
-        """The time at which a `Tick` is due, seconds since 1970; None: never."""
+        """Return the Unix time at which the next `Tick` is due, or None."""
         match self.state:
             case S.DEMANDED | S.OFFERED:
                 return self.demand.offers_until_s if self.accepted is None else self.demand.work_until_s
@@ -440,7 +440,9 @@ def _check(demand: Demand) -> None:
             "this order"
         )
     if not is_name(demand.id) or len(demand.id) > 100:
-        raise ConfigurationError(f"demand {shown(demand.id)}: give an id of 1 to 100 letters, digits, '_' and '-'")
+        raise ConfigurationError(
+            f"demand {shown(demand.id)} has an invalid id. Use 1 to 100 letters, digits, '_' and '-'"
+        )
     for name in (demand.account, demand.arbiter or demand.account):
         if not is_name(name):
             raise ConfigurationError(f"demand {demand.id!r}: {shown(name)} is not a valid name in the ledger")

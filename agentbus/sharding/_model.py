@@ -76,7 +76,7 @@ class ShardConfig:
         if min(times) <= 0:
             raise ConfigurationError(f"{self}: every ..._s setting must be a number of seconds above 0")
         if not 0.0 < self.checked < 1.0:
-            raise ConfigurationError(f"checked={self.checked}: use a probability between 0 and 1")
+            raise ConfigurationError(f"checked={self.checked} is out of range. Use a probability between 0 and 1")
         if self.liars < 0 or self.limit < 0 or min(self.segment_inputs, self.watchers, self.max_checks) < 1:
             raise ConfigurationError(f"{self}: liars and limit must be at least 0, and the counts at least 1")
         if not 0.0 < self.probation_weight <= 1.0:
@@ -123,7 +123,7 @@ class ShardJob:
         settle_numbers(self)
         check_name(self.name, "job")
         if self.shards < 1:
-            raise ConfigurationError(f"job {self.name!r}: shards={self.shards}: use at least 1")
+            raise ConfigurationError(f"job {self.name!r}: shards={self.shards} is too small. Use at least 1")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -132,7 +132,7 @@ class ShardWorker(Agent):
     async def _start_shards(self, ctx: Context) -> None:
         if not isinstance(getattr(self, "job", None), ShardJob):
             raise ConfigurationError(
-                f"{type(self).__name__}: set self.job to a ShardJob, or call super().__init__(job)"
+                f"{type(self).__name__} has no job. Set self.job to a ShardJob, or call super().__init__(job)"
             )
         self._scheduler = ShardScheduler(self, ctx, self.job, self.config, self.standing, self._accuse)
         await self._scheduler.open()

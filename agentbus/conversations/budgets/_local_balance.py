@@ -247,7 +247,7 @@ class LocalBalance:
         else:
             why = f", more than its limit of {amount(limit, unit)}"
             if unit != "calls":
-                why += ": raise the limit, or set a lower longest= in Model(...)"
+                why += ". Raise the limit, or set a lower longest= in Model(...)"
         return BudgetExceeded(
             f"budget {place.name!r} of {whose}: a call may cost {amount(most, unit)} {unit}{why}. It was not made."
             f"{reserved}"

@@ -100,7 +100,7 @@ def call_of(given: Mapping[str, Any], number: int) -> Call:
     name = function.get("name")
     if not isinstance(name, str) or not name:
         raise ConfigurationError(
-            f'{shown(given)} is no tool call: write {{"name": "lookup", "arguments": {{"query": "tea"}}}}'
+            f'{shown(given)} is not a tool call. Write {{"name": "lookup", "arguments": {{"query": "tea"}}}}'
         )
     arguments: object = function.get("arguments") or {}
     text = arguments if isinstance(arguments, str) else json.dumps(arguments)

@@ -37,7 +37,7 @@ _OTHER_CAUSE = re.compile(r"content[_ ](?:filter|policy|management)|moderation|s
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """A form of requests.
+    """The variant of the request format that one server accepts.
 
     Attributes:
         limits: the names under which the length limit is sent.

@@ -64,7 +64,7 @@ def check(function: Function) -> None:
             inspect.signature(function).bind([], [])
         except TypeError as error:
             name = name_of(function)
-            raise DefinitionError(f"{name}: {error}: write `async def {name}(messages, tools)`") from None
+            raise DefinitionError(f"{name}: {error}. Write `async def {name}(messages, tools)`") from None
 
 
 def name_of(function: Function) -> str:

@@ -36,7 +36,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
             holder = leases.lease(key).holder
             raise DeadlineExceeded(
                 f"session {name!r} of agent {ctx.me!r}: another turn had it for {patience_s:.3g} s"
-                f"{f', on node {holder.node!r}' if holder else ''}: ask again later, or with a greater timeout_s"
+                f"{f', on node {holder.node!r}' if holder else ''}. Ask again later, or with a greater timeout_s"
             ) from None
         yield str(me)
 

@@ -76,7 +76,9 @@ def tool(
     if function is None:
         words = _checked_tags(tags)
         if isinstance(timeout_s, bool) or not isinstance(timeout_s, int | float) or not 0 < timeout_s <= LONGEST_S:  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise DefinitionError(f"@tool(timeout_s={timeout_s!r}): use a number of seconds above 0, up to a day")
+            raise DefinitionError(
+                f"@tool(timeout_s={timeout_s!r}) is invalid. Use a number of seconds above 0, up to a day"
+            )
         check_approval("@tool", approval, when)
         needed = ApprovalRule(approval, when) if approval else None
         return partial(_mark, tags=words, timeout_s=float(timeout_s), approval=needed)
@@ -85,10 +87,10 @@ def tool(
 
 def _checked_tags(tags: object) -> tuple[str, ...]:
     if isinstance(tags, str) or not isinstance(tags, Iterable):
-        raise DefinitionError(f"@tool(tags={tags!r}): write tags=[{str(tags)!r}]")
+        raise DefinitionError(f"@tool(tags={tags!r}) is not a list. Write tags=[{str(tags)!r}]")
     words = tuple(cast("Iterable[Any]", tags))
     if not all(isinstance(word, str) for word in words):
-        raise DefinitionError(f"@tool(tags={words!r}): use words, such as tags=['books']")
+        raise DefinitionError(f"@tool(tags={words!r}) is invalid. Use words, such as tags=['books']")
     return words
 
 
@@ -98,7 +100,9 @@ def _mark(
     if isinstance(function, Rpc):
         raise DefinitionError(f"@tool at {function.__name__}: the method is an @rpc already. Write two methods")
     if not inspect.isfunction(function):
-        raise DefinitionError(f"@tool at {function!r}: write it above a method, `async def name(self, ...)`")
+        raise DefinitionError(
+            f"@tool cannot decorate {function!r}. Write it above a method, `async def name(self, ...)`"
+        )
     # The annotations may name classes of the scopes around the function.
     names: dict[str, Any] = {}
     frame: FrameType | None = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]

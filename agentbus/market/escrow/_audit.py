@@ -162,18 +162,19 @@ async def audit(
     config: EscrowConfig | None = None,
     timeout_s: float = 60.0,
 ) -> Audit:
-    """Audits a ledger, from its stream alone. It reads until it has seen the last message, so a ledger that is written
-    continuously can't be audited.
+    """Audit a ledger from its stream alone.
+
+    The audit reads until it has seen the last message, so it cannot finish while the ledger is written continuously.
 
     Args:
         transport: `Node.transport` or `Context.transport`.
-        ledger: the ledger's name.
-        realm: its realm.
-        config: the ledger's settings, if they are not the default.
-        timeout_s: the timeout, seconds.
+        ledger: The name of the ledger.
+        realm: The realm of the ledger.
+        config: The ledger's settings, if they are not the default.
+        timeout_s: The timeout of the whole audit.
 
     Raises:
-        StorageFailed: the stream does not answer, or had new messages until the timeout.
+        StorageFailed: The stream did not respond, or kept receiving messages until the timeout.
     """
     bucket = await open_ledger(transport, ledger, realm=realm, config=config or EscrowConfig())
     auditor, seen = Auditor(), 0

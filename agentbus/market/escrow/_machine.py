@@ -216,7 +216,7 @@ class LedgerMachine:
 
     def _submit(self, submit: Submit) -> list[Effect]:
         if self.deposed:
-            return [Fail(submit.ticket, f"{self.writer} does not write this ledger any more: ask the new writer")]
+            return [Fail(submit.ticket, f"{self.writer} does not write this ledger any more. Ask the new writer")]
         if (wrong := malformed(submit.transaction, submit.by, submit.command)) is not None:
             return [CommandOutcome(submit.ticket, wrong)]
         if self.waiting >= self.config.waiting:
@@ -406,7 +406,7 @@ def _again(before: Record, submit: Submit) -> Receipt | Refusal:
         return before
     party, name = submit.transaction, repr(submit.transaction)
     if isinstance(before, Damaged):
-        text = f"transaction {name} can't be read ({before.why}): audit the ledger, and repair it"
+        text = f"transaction {name} cannot be read ({before.why}). Audit the ledger, and repair it"
         return Refusal(party=party, reason=Reason.DAMAGED, text=text)
     text = f"transaction {name} was already used for another command. Use a new id, or repeat the same command"
     return Refusal(party=party, reason=Reason.ID_REUSED, text=text)

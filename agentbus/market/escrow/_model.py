@@ -53,11 +53,11 @@ class EscrowConfig:
     def __post_init__(self) -> None:
         settle_numbers(self)
         if not RECORDS < self.batch <= MAX_BATCH:
-            raise ConfigurationError(f"batch={self.batch}: use {RECORDS + 1} to {MAX_BATCH}")
+            raise ConfigurationError(f"batch={self.batch} is out of range. Use {RECORDS + 1} to {MAX_BATCH}")
         if min(self.waiting, self.remember) < 1:
             raise ConfigurationError(f"{self}: waiting and remember must be at least 1")
         if self.commit_s <= 0:
-            raise ConfigurationError(f"commit_s={self.commit_s}: use seconds above 0")
+            raise ConfigurationError(f"commit_s={self.commit_s} is invalid. Use seconds above 0")
 
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,128}", re.ASCII)
@@ -196,7 +196,7 @@ class Held:
 
     @property
     def balance(self) -> int:
-        """The present balance."""
+        """The amount that is still held."""
         return self.amount if self.state in (HoldState.OPEN, HoldState.DISPUTED) else 0
 
 
@@ -231,7 +231,9 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:
-    """The present writer, and the number of its records. Each batch replaces it, so two writers conflict there.
+    """Names the current writer, and counts batches and transactions.
+
+    Each batch replaces the head, so two writers always conflict on it.
 
     Attributes:
         token: the fencing token of the writer's lease.
@@ -318,17 +320,17 @@ def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
     if (wrong := wrong_amount(next(iter(names.values())), amount, least=least)) is not None:
         return wrong
     if isinstance(command, Transfer | Hold) and command.payer == command.payee:
-        text = f"account {command.payer!r} would pay itself: name another payee"
+        text = f"account {command.payer!r} would pay itself. Name another payee"
         return Refusal(party=command.payer, reason=Reason.TO_ONESELF, text=text)
     if isinstance(command, Hold):
         if real(command.for_s) is None:
-            text = f"for_s={shown(command.for_s)} is of type {type(command.for_s).__name__}: give a number of seconds"
+            text = f"for_s={shown(command.for_s)} is of type {type(command.for_s).__name__}. Pass a number of seconds"
             return Refusal(party=transaction, reason=Reason.NOT_A_DURATION, text=text)
         if is_time(command.for_s):
-            text = f"for_s={command.for_s!r} is a time: give the number of seconds from now"
+            text = f"for_s={command.for_s!r} is a time. Pass the number of seconds from now"
             return Refusal(party=transaction, reason=Reason.NOT_A_DURATION, text=text)
         if not (isfinite(command.for_s) and 0 < command.for_s <= LONGEST_HOLD_S):
-            text = f"for_s={command.for_s!r}: use seconds above 0, {LONGEST_HOLD_S:g} at most"
+            text = f"for_s={command.for_s!r} is out of range. Use seconds above 0, {LONGEST_HOLD_S:g} at most"
             return Refusal(party=transaction, reason=Reason.NOT_A_DURATION, text=text)
         if command.arbiter and not is_name(command.arbiter):
             return Refusal(party=transaction, reason=Reason.NOT_A_NAME, text=wrong_name("arbiter", command.arbiter))

@@ -92,7 +92,7 @@ def _open(command: Open, by: str, find: Find) -> Posting:
     key = account_key(command.account)
     if find(key) is not None:
         raise _CommandRefused(
-            command.account, Reason.ACCOUNT_EXISTS, f"there is an account {command.account!r}: use another name"
+            command.account, Reason.ACCOUNT_EXISTS, f"the account {command.account!r} already exists. Use another name"
         )
     return Posting((), {key: Account(name=command.account, owner=by)})
 
@@ -135,7 +135,7 @@ def _dispute(command: Dispute, by: str, find: Find) -> Posting:
         )
     if not held.arbiter:
         raise _CommandRefused(
-            held.id, Reason.NO_ARBITER, f"hold {held.id!r} names no arbiter: name one when you make it"
+            held.id, Reason.NO_ARBITER, f"hold {held.id!r} names no arbiter. Name one when you create a hold"
         )
     return Posting((), {hold_key(held.id): replace(held, state=HoldState.DISPUTED)})
 
@@ -197,20 +197,20 @@ def _account(name: str, find: Find) -> Account:
         return found
     if isinstance(found, Damaged):
         raise _CommandRefused(
-            name, Reason.DAMAGED, f"account {name!r} can't be read ({found.why}): audit the ledger, and repair it"
+            name, Reason.DAMAGED, f"account {name!r} cannot be read ({found.why}). Audit the ledger, and repair it"
         )
-    raise _CommandRefused(name, Reason.NO_SUCH_ACCOUNT, f"there is no account {name!r}: open it first")
+    raise _CommandRefused(name, Reason.NO_SUCH_ACCOUNT, f"there is no account {name!r}. Open it first")
 
 
 def _running(hold: str, find: Find) -> Held:
     found = find(hold_key(hold))
     if isinstance(found, Damaged):
         raise _CommandRefused(
-            hold, Reason.DAMAGED, f"hold {hold!r} can't be read ({found.why}): audit the ledger, and repair it"
+            hold, Reason.DAMAGED, f"hold {hold!r} cannot be read ({found.why}). Audit the ledger, and repair it"
         )
     if not isinstance(found, Held):
         raise _CommandRefused(
-            hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}: give the id of the transaction that made it"
+            hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}. Pass the id of the transaction that created it"
         )
     if found.ended_by:
         text = f"hold {hold!r} was {found.state.name.lower()} by transaction {found.ended_by!r}, and cannot end twice"

@@ -47,9 +47,13 @@ class LeaseConfig:
                 f"longest election ({LONGEST_ELECTION_S:g} s) plus one renewal ({self.renew_s:g} s)"
             )
         if self.renew_s * 4 > self.stale_s:
-            raise ConfigurationError(f"renew_s={self.renew_s}: use at most a quarter of stale_s={self.stale_s}")
+            raise ConfigurationError(
+                f"renew_s={self.renew_s} is too long. Use at most a quarter of stale_s={self.stale_s}"
+            )
         if self.ttl_s is not None and (self.ttl_s <= self.stale_s or self.ttl_s != int(self.ttl_s)):
-            raise ConfigurationError(f"ttl_s={self.ttl_s}: use whole seconds, more than stale_s={self.stale_s}")
+            raise ConfigurationError(
+                f"ttl_s={self.ttl_s} is invalid. Use whole seconds, more than stale_s={self.stale_s}"
+            )
         if not self.gap_s:
             object.__setattr__(self, "gap_s", 2.0 * max(self.poll_s, self.renew_s))
 

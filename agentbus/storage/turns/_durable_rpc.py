@@ -68,7 +68,10 @@ class DurableRpc(Rpc[Q, R]):
         setattr(owner, _join_turn.__name__, _join_turn)
 
     def around(self, function: Any) -> NoReturn:
-        raise DefinitionError(f"{self.__name__}: write @rpc(..., durable=True) above the other decorators")
+        raise DefinitionError(
+            f"{self.__name__} has its decorators in the wrong order. Write @rpc(..., durable=True) above the other "
+            "decorators"
+        )
 
 
 async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], turn: str) -> JournalReader[R]:

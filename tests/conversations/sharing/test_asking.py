@@ -80,7 +80,7 @@ def test_a_model_that_cannot_answer_does_not_start(monkeypatch: pytest.MonkeyPat
         monkeypatch.delenv(name, raising=False)
 
     async def scenario(sim: Simulation) -> None:
-        with pytest.raises(AgentStopped, match="has no server. Set OPENAI_API_KEY"):
+        with pytest.raises(AgentStopped, match=r"has no server\. Set OPENAI_API_KEY"):
             await sim.node("one", agents=[Model("gpt-x")])
         with pytest.raises(AgentStopped, match="refers to a model that another agent hosts"):
             await sim.node("two", agents=[Model(to="model")])
