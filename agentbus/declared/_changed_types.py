@@ -48,16 +48,20 @@ class ChangedType(SchemaMismatch, DecodeError):
 
 def check_when_parsing(kind: Any, *, nested: bool) -> None:
     """Replace the parsing methods of a declared class. `nested` says whether it has message fields or maps."""
-    merge = kind.MergeFromString
+    # Take protobuf's own methods now. On an instance, each would pass through the Python hooks of `_field_access`,
+    # which cost more than the parsing itself.
+    new, initialize, merge = kind.__new__, kind.__init__, kind.MergeFromString
+    byte_size, discard_unknown_fields = kind.ByteSize, kind.DiscardUnknownFields
 
     def from_string(data: bytes) -> Message:
-        message = kind()
+        message = new(kind)
+        initialize(message)
         size = merge(message, data)
         if nested:
             # Comparing sizes is protobuf's quickest way to find unknown fields at any depth.
-            if _KEEPS_UNKNOWN_FIELDS or message.ByteSize() == size:
-                message.DiscardUnknownFields()
-                if message.ByteSize() == size:
+            if _KEEPS_UNKNOWN_FIELDS or byte_size(message) == size:
+                discard_unknown_fields(message)
+                if byte_size(message) == size:
                     return message
         elif not (unknown := UnknownFieldSet(message)) or not _has_any(kind.DESCRIPTOR, unknown):
             return message

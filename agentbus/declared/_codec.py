@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf import descriptor_pool
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Message
 
 from ..wire.v1.types_pb2 import DescribeTypes, TypeDescriptions
-
-if TYPE_CHECKING:
-    from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 __all__ = ["DESCRIBE", "DescribeTypes", "TypeDescriptions", "described", "files_of"]
 
@@ -38,8 +36,6 @@ def described(names: Iterable[str], own: Iterable[type[Message]]) -> TypeDescrip
 
 def files_of(descriptors: Iterable[Any]) -> list[FileDescriptorProto]:
     """Return the files that define the given types, each after the files that it imports."""
-    from google.protobuf.descriptor_pb2 import FileDescriptorProto
-
     files: dict[str, FileDescriptorProto] = {}
 
     def add(file: Any) -> None:

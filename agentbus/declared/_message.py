@@ -131,8 +131,8 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
     if any(shape.key for shape in draft.shapes.values()):
         for entry in descriptor.nested_types:  # the pure Python protobuf needs classes for map entries
             GetMessageClass(entry)
-    accept_time_strings(made, draft.shapes)
     check_when_parsing(made, nested=any(shape.key or shape.kind.type == MESSAGE for shape in draft.shapes.values()))
+    accept_time_strings(made, draft.shapes)  # wraps `__init__`, which parsing must not pay for
     _declared[full_name] = description, made
     if by_default:
         unreported.add(full_name)

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from ._counters import AgentStatistics
+from typing import Protocol
 
 AT_ONCE = 1_000
 """The minimum number of agents that one poll may check."""

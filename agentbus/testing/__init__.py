@@ -6,55 +6,33 @@
 * `Cluster` runs real nats-servers that can be killed and restarted. `RealmCluster` does so for a secure realm.
 * `check_transport` tests your own transport against the guarantees of `agentbus.transport`.
 
-Names are imported on first use.
+`RealmCluster` is imported on first use, because it needs the ``security`` extra.
 """
 
-from __future__ import annotations
-
+from importlib import import_module as import_module  # a released name of this module
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from ._cluster import Cluster
-    from ._conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
-    from ._errors import (
-        BackgroundFailed,
-        NotSimulated,
-        SimulationDeadlock,
-        SimulationFailed,
-        SimulationStalled,
-        SimulationTimeout,
-        TasksLeft,
-    )
-    from ._event_log import Event, EventLog
-    from ._realm_cluster import RealmCluster
-    from ._simulated_nodes import NodeOptions
-    from ._simulation import Simulation
-    from ._virtual_time import VirtualTimeLoop
-else:
-    from .._lazy import lazy_exports
+from .._lazy import lazy_exports
+from ._cluster import Cluster
+from ._conformance import CHECKS, OUTAGE_CHECKS, BrokerControl, Check, check_transport
+from ._errors import (
+    BackgroundFailed,
+    NotSimulated,
+    SimulationDeadlock,
+    SimulationFailed,
+    SimulationStalled,
+    SimulationTimeout,
+    TasksLeft,
+)
+from ._event_log import Event, EventLog
+from ._simulated_nodes import NodeOptions
+from ._simulation import Simulation
+from ._virtual_time import VirtualTimeLoop
 
-    __getattr__ = lazy_exports(
-        __name__,
-        {
-            "agentbus.testing._cluster": ("Cluster",),
-            "agentbus.testing._conformance": ("CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "check_transport"),
-            "agentbus.testing._errors": (
-                "BackgroundFailed",
-                "NotSimulated",
-                "SimulationDeadlock",
-                "SimulationFailed",
-                "SimulationStalled",
-                "SimulationTimeout",
-                "TasksLeft",
-            ),
-            "agentbus.testing._event_log": ("Event", "EventLog"),
-            "agentbus.testing._realm_cluster": ("RealmCluster",),
-            "agentbus.testing._simulated_nodes": ("NodeOptions",),
-            "agentbus.testing._simulation": ("Simulation",),
-            "agentbus.testing._virtual_time": ("VirtualTimeLoop",),
-            "importlib": ("import_module",),
-        },
-    )
+if TYPE_CHECKING:
+    from ._realm_cluster import RealmCluster
+else:
+    __getattr__ = lazy_exports(__name__, {"agentbus.testing._realm_cluster": ("RealmCluster",)})
 
 __all__ = [
     "BackgroundFailed",

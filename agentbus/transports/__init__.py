@@ -14,6 +14,9 @@ import os
 
 from ..errors import ConfigurationError, UnknownScheme
 from ._interface import Transport
+from .embedded import EmbeddedTransport
+from .memory import MemoryBroker, MemoryTransport
+from .nats import NatsTransport
 
 ENVIRONMENT = "AGENTBUS_URL"
 DEFAULT = "embedded://"
@@ -34,8 +37,6 @@ def open_transport(url: str | None, *, name: str) -> Transport:
     scheme, separator, rest = url.partition("://")
     match scheme if separator else "":
         case "memory":
-            from .memory._transport import MemoryBroker, MemoryTransport
-
             try:
                 broker = MemoryBroker.named(rest)
             except RuntimeError:
@@ -43,12 +44,8 @@ def open_transport(url: str | None, *, name: str) -> Transport:
                 raise ConfigurationError(text) from None
             return MemoryTransport(broker, name=name)
         case "embedded":
-            from .embedded._server import EmbeddedTransport
-
             return EmbeddedTransport(rest, name=name)
         case "nats" | "tls":
-            from .nats._transport import NatsTransport
-
             return NatsTransport(url, name=name)
         case _:
             shown = f"{scheme}://..." if separator else url.rpartition("@")[2]  # hide any password

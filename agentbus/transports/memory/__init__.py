@@ -1,29 +1,12 @@
 """The transport for ``memory://``, and its in-process broker, which can simulate faults."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from ._broker import MemoryBroker
-    from ._connection import Observer
-    from ._transport import MemoryTransport
-else:
-    from ..._lazy import lazy_exports
-
-    __getattr__ = lazy_exports(
-        __name__,
-        {
-            "agentbus.transports.memory._broker": ("MemoryBroker",),
-            "agentbus.transports.memory._connection": ("Observer",),
-            "agentbus.transports.memory._transport": (
-                "MemoryTransport",
-                "HIGH_WATER",
-                "RESOLUTION_S",
-                "STORE_TRY_S",
-                "ResultT",
-            ),
-        },
-    )
+# The names that are not in `__all__` are from a released module of the same path.
+from ._broker import MemoryBroker
+from ._connection import Observer
+from ._transport import HIGH_WATER as HIGH_WATER
+from ._transport import RESOLUTION_S as RESOLUTION_S
+from ._transport import STORE_TRY_S as STORE_TRY_S
+from ._transport import MemoryTransport
+from ._transport import ResultT as ResultT
 
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
