@@ -44,7 +44,9 @@ class AggregationConfig:
     def __post_init__(self) -> None:
         settle_numbers(self)
         if self.mode not in ("push-pull", "push-sum"):
-            raise ConfigurationError(f"aggregation: mode={self.mode!r}: write 'push-pull' or 'push-sum'")
+            raise ConfigurationError(
+                f"aggregation: mode={self.mode!r} is not supported. Write 'push-pull' or 'push-sum'"
+            )
         if self.period_s <= 0.0 or not 0.0 < self.precision < 1.0 or self.epochs < 1.0:
             raise ConfigurationError("aggregation: period_s > 0, 0 < precision < 1 and epochs >= 1 must hold")
         if self.spread_rounds < 0 or self.repeats < 1 or self.max_keys < 4:

@@ -293,7 +293,8 @@ class Aggregation:
         size = len(self._ledger.own) - len(before) + len(part)
         if size > self.config.max_keys:
             raise ConfigurationError(
-                f"aggregation: {name!r} makes {size} numbers of this node, {self.config.max_keys} are allowed: use "
+                f"aggregation: {name!r} would give this node {size} values, but only {self.config.max_keys} are"
+                " allowed. Use "
                 "wider bins or fewer series, or raise max_keys"
             )
         self._ledger.contribute(part, before)

@@ -56,7 +56,9 @@ class Relative:
     def __post_init__(self) -> None:
         settle_numbers(self)
         if not 1e-4 <= self.error <= 1.0:
-            raise ConfigurationError(f"bins: Relative({self.error!r}): write a share from 0.0001 to 1, 0.01 say")
+            raise ConfigurationError(
+                f"bins: Relative({self.error!r}) is out of range. Write a share from 0.0001 to 1, such as 0.01"
+            )
 
     @property
     def tag(self) -> str:
@@ -94,7 +96,9 @@ class Absolute:
     def __post_init__(self) -> None:
         settle_numbers(self)
         if not 0.0 < self.width < LARGEST:
-            raise ConfigurationError(f"bins: Absolute({self.width!r}): write a width above 0, 1/1024 for scores say")
+            raise ConfigurationError(
+                f"bins: Absolute({self.width!r}) is out of range. Write a width above 0, such as 1/1024 for scores"
+            )
 
     @property
     def tag(self) -> str:
@@ -158,7 +162,9 @@ class Summary:
         """Add one value. Raises `ValueError` unless it is a single finite number."""
         found = value if type(value) is float else real(value)
         if found is None:
-            raise ValueError(f"a summary takes one number at a time, not {shown(value)}: write Summary(values)")
+            raise ValueError(
+                f"a summary takes one number at a time, not {shown(value)}. Write Summary(values) for several"
+            )
         if not isfinite(found):
             raise ValueError(f"a summary takes finite numbers, not {value!r}")
         value = float(found)  # numpy's small types would overflow, or lose digits
@@ -174,7 +180,9 @@ class Summary:
     def merge(self, other: Summary) -> None:
         """Add all values of another summary. Raises `ConfigurationError` if its bins differ."""
         if self.bins != other.bins:
-            raise ConfigurationError(f"summaries with bins {self.bins} and {other.bins} can't be merged: use the same")
+            raise ConfigurationError(
+                f"summaries with bins {self.bins} and {other.bins} can't be merged. Use the same bins for both"
+            )
         self.count += other.count
         self.total += other.total
         self.squares += other.squares
@@ -213,10 +221,10 @@ class Summary:
             ConfigurationError: there are no bins, or `share` is not from 0 to 1.
         """
         if self.bins is None:
-            raise ConfigurationError("no quantiles without bins: Summary(bins=Relative(0.01)), or Absolute(1 / 1024)")
+            raise ConfigurationError("quantiles need bins. Use Summary(bins=Relative(0.01)), or Absolute(1 / 1024)")
         share = number("share", share)
         if not 0.0 <= share <= 1.0:
-            raise ConfigurationError(f"quantile({share!r}): write a share from 0 to 1")
+            raise ConfigurationError(f"quantile({share!r}) is out of range. Write a share from 0 to 1")
         filled = sorted((index, mass) for index, mass in self.masses.items() if mass > 0.0)
         left = share * sum(mass for _, mass in filled)
         for place, (index, mass) in enumerate(filled):

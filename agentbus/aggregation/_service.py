@@ -55,7 +55,7 @@ class Aggregator(Agent):
             ValueError: The name contains ``|``, or the number is not finite.
         """
         if "|" in name or not name:
-            raise ValueError(f"aggregation: the name {name!r}: write some text without '|'")
+            raise ValueError(f"aggregation: the name {name!r} is not valid. Use a non-empty string without '|'")
         part = Contribute(name, value if isinstance(value, Summary) else Summary([value]))
         if self._machine is None:
             self._early[name] = part
@@ -102,7 +102,7 @@ class Aggregator(Agent):
         """Handle a packet for this node."""
         packet = decode(message)
         if packet is None or self._machine is None:
-            ctx.log.debug("a packet of another version", topic=ctx.topic)
+            ctx.log.debug("ignored a packet that is invalid or has another version", topic=ctx.topic)
             return
         await self._send(self._machine.handle(packet, ctx.now()), ctx)
 
@@ -130,4 +130,6 @@ class Aggregator(Agent):
             except NotConnected:
                 return  # The next packet replaces the unsent one.
             except PayloadTooLarge as error:
-                ctx.log.warning("aggregates do not fit a message: fewer series, or wider bins", error=str(error))
+                ctx.log.warning(
+                    "the aggregates do not fit into a message. Use fewer series or wider bins", error=str(error)
+                )

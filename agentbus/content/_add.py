@@ -84,7 +84,7 @@ class Addition:
 
     def write(self, cid: Cid, data: Buffer) -> None:
         if self._stopped.is_set():
-            raise ContentFailed("the addition was cancelled: nothing was kept of it")
+            raise ContentFailed("the addition was cancelled. Nothing was stored")
         self.store.write(self._tree, cid, data)
 
     def keep(self, cid: Cid) -> bool:
@@ -158,7 +158,7 @@ def keep(store: BlockStore, terms: Tree, has: Callable[[Cid], bool] = lambda _: 
     def get(cid: Cid) -> bytes:
         block = store.get(cid) if has(cid) else None
         if block is None:
-            raise ContentNotFound(f"{root} is not whole, block {cid} is missing: get all of it again")
+            raise ContentNotFound(f"{root} is incomplete: block {cid} is missing. Get the complete content again")
         return block
 
     with Addition(store, terms) as addition:
@@ -174,7 +174,7 @@ def pin(store: BlockStore, root: Cid, realm: str) -> None:
         return
     trees = [tree for tree in store.readable(root, realm) if tree.complete]
     if not trees:
-        raise ContentNotFound(f"{root} was removed from the store meanwhile: try again")
+        raise ContentNotFound(f"{root} was removed from the store meanwhile. Try again")
     for tree in trees:  # Each tree has its own readers.
         keep(store, replace(tree, id=0, root=root, pinned=True, name="", origin=b"", expires_us=0))
 

@@ -82,10 +82,10 @@ def check_readers(readers: Iterable[str]) -> tuple[str, ...]:
         try:
             check_name(name.removeprefix(ROLE), "reader")
         except SubjectError as error:
-            raise ConfigurationError(f"readers: {error}. A role is written {ROLE}operator") from None
+            raise ConfigurationError(f"readers: {error}. Write a role as {ROLE}operator") from None
     if len(found) > MOST_READERS:
         raise ConfigurationError(
-            f"{len(found)} readers, {MOST_READERS} are allowed: name a role, or encrypt for a group"
+            f"there are {len(found)} readers, but only {MOST_READERS} are allowed. Name a role, or encrypt for a group"
         )
     return found
 
@@ -134,7 +134,7 @@ class ContentBackend:
             raise Closed("this node belongs to the parent process. Start a new node in each forked process")
         with self._guard:
             if self._closed:
-                raise Closed("the node was stopped, and has left its content store")
+                raise Closed("the node was stopped and has closed its content store. Use a running node")
             if self._store is None:
                 self._store = open_store(self.folder)
             return self._store

@@ -28,7 +28,7 @@ MAX_ADDRESS = 128
 """The maximum size of the address before a block, in bytes."""
 VERSION_2 = b"\xa1\x67version\x02"
 """The complete first header of a version 2 CAR file."""
-CUT = "the CAR file is cut short: get all of it again. The blocks before are sound"
+CUT = "the CAR file is cut short, although the blocks before the cut are intact. Get the complete file again"
 
 
 def write_header(roots: Sequence[Cid]) -> bytes:
@@ -62,7 +62,7 @@ def read_car(stream: Readable) -> tuple[tuple[Cid, ...], Iterator[tuple[Cid, byt
         source.left = length
         header = source.section(MAX_HEADER)
     if not header:
-        raise ContentInvalid("an empty file, not a CAR file: export the content again")
+        raise ContentInvalid("this is an empty file, not a CAR file. Export the content again")
     return _roots(header), _blocks(source)
 
 
@@ -87,7 +87,7 @@ class _Source:
 
     def skip(self, size: int) -> None:
         if not 0 <= size <= MAX_HEADER:
-            raise ContentInvalid(f"a CAR file that begins after {size:,} bytes of nothing: export it again")
+            raise ContentInvalid(f"the CAR file has an invalid padding of {size:,} bytes. Export it again")
         self.exactly(size)
 
     def section(self, most: int) -> bytes:
@@ -101,7 +101,10 @@ class _Source:
             number += self.exactly(1)
         size, _ = read_number(number, 0)
         if not 0 < size <= most:
-            raise ContentInvalid(f"no CAR file, or a damaged one: a part of {size:,} bytes, of at most {most:,}")
+            raise ContentInvalid(
+                f"this is not a valid CAR file: a section has {size:,} bytes, and the limit is {most:,}."
+                " Export it again"
+            )
         return self.exactly(size)
 
 
@@ -118,7 +121,7 @@ def _roots(header: bytes) -> tuple[Cid, ...]:
     try:
         return _read_roots(header)
     except (IndexError, ValueError):
-        raise ContentInvalid("no CAR file: it does not begin with the header of one. Export it again") from None
+        raise ContentInvalid("this is not a CAR file: it does not start with a CAR header. Export it again") from None
 
 
 def _read_roots(header: bytes) -> tuple[Cid, ...]:

@@ -59,7 +59,7 @@ class Cid(NamedTuple):
         cid, path = parse_path(text)
         if path:
             inner = "/".join(path)
-            raise ContentInvalid(f"{shown(text)} names {shown(inner)} in a folder: give the address alone, {cid}")
+            raise ContentInvalid(f"{shown(text)} names {shown(inner)} in a folder. Give only the address, {cid}")
         return cid
 
     @classmethod
@@ -73,16 +73,18 @@ class Cid(NamedTuple):
         if data[at : at + 2] != SHA2_256:  # Version 0 consists of the multihash alone.
             version, at = read_number(data, at)
             if version != 1:
-                raise ContentInvalid(f"no address of IPFS: its version is {version}, not 0 or 1. Copy it again")
+                raise ContentInvalid(f"not an IPFS address: its version is {version}, not 0 or 1. Copy it again")
             codec, at = read_number(data, at)
         if codec not in {RAW, DAG_PB}:
             kind = CODECS.get(codec, f"codec {codec:#x}")
-            raise ContentInvalid(f"an address of {kind}: agentbus reads files and folders (raw and dag-pb)")
+            raise ContentInvalid(f"an address of {kind}. agentbus reads only files and folders (raw and dag-pb)")
         end = at + 34
         if data[at : at + 2] != SHA2_256:
-            raise ContentInvalid("an address with another hash than SHA-256: add the content anew with SHA-256")
+            raise ContentInvalid(
+                "an address with a hash function other than SHA-256. Add the content again with SHA-256"
+            )
         if len(data) < end:
-            raise ContentInvalid("an address that is cut short: copy all of it")
+            raise ContentInvalid("an address that is cut short. Copy the whole address")
         return (Cid if version else CidV0)(codec, bytes(data[at + 2 : end])), end
 
     def to_bytes(self) -> bytes:
@@ -121,9 +123,13 @@ def cid_of(codec: int, data: Buffer) -> Cid:
 def verify(cid: Cid, data: Buffer) -> None:
     """Raise `ContentInvalid` unless the block matches the address."""
     if len(data) > MAX_BLOCK:
-        raise ContentInvalid(f"block {cid} has {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
+        raise ContentInvalid(
+            f"block {cid} has {len(data):,} bytes, more than the limit of {MAX_BLOCK:,}. Add its content again"
+        )
     if sha256(data).digest() != cid.digest:
-        raise ContentInvalid(f"block {cid} does not match its address: it was damaged or forged. Get it from elsewhere")
+        raise ContentInvalid(
+            f"block {cid} does not match its address: it was damaged or forged. Get it from another source"
+        )
 
 
 def parse_path(text: str) -> tuple[Cid, tuple[str, ...]]:
@@ -142,11 +148,13 @@ def parse_path(text: str) -> tuple[Cid, tuple[str, ...]]:
         if re.search(r"\.ipfs\.", host, re.IGNORECASE):
             parts.insert(0, host.partition(".")[0])
         elif not parts or parts[0].lower() != "ipfs":
-            raise ContentInvalid(f"{shown(given)} is no URL of an IPFS gateway: it has no /ipfs/ before an address")
+            raise ContentInvalid(
+                f"{shown(given)} is not the URL of an IPFS gateway. The URL must contain /ipfs/ before the address"
+            )
     if parts and parts[0].lower() == "ipfs":
         del parts[0]
     if not parts:
-        raise ContentInvalid("no address: give one such as bafkrei... or ipfs://bafybei...")
+        raise ContentInvalid("no address was given. Give one such as bafkrei... or ipfs://bafybei...")
     return _decode("".join(parts[0].split()), given), tuple(parts[1:])
 
 
@@ -156,7 +164,9 @@ def _decode(cid: str, text: str) -> Cid:
         base, digits = base.lower(), digits.lower()
     alphabet = BASES.get(base)
     if alphabet is None or len(digits) > 128 or not set(digits) <= set(alphabet):
-        raise ContentInvalid(f"{shown(text)} is no address of IPFS: copy all of it, such as bafkrei... or Qm...")
+        raise ContentInvalid(
+            f"{shown(text)} is not an IPFS address. Copy the whole address, such as bafkrei... or Qm..."
+        )
     number = 0
     for digit in digits:
         number = number * len(alphabet) + alphabet.index(digit)
@@ -164,13 +174,13 @@ def _decode(cid: str, text: str) -> Cid:
         number >>= len(digits) * (len(alphabet).bit_length() - 1) % 8
     data = number.to_bytes((number.bit_length() + 7) // 8, "big")  # An address never starts with a zero byte.
     if len(data) < 34:
-        raise ContentInvalid(f"{shown(text)} is too short for an address: copy all of it")
+        raise ContentInvalid(f"{shown(text)} is too short for an address. Copy the whole address")
     try:
         found, end = Cid.read(data)
     except ContentInvalid as error:
         raise ContentInvalid(f"{shown(text)} is {error}") from None
     if end != len(data):
-        raise ContentInvalid(f"{shown(text)} is longer than an address: copy it alone")
+        raise ContentInvalid(f"{shown(text)} is longer than an address. Copy only the address")
     return found
 
 
@@ -186,7 +196,7 @@ def read_number(data: Buffer, at: int) -> tuple[int, int]:
     value = 0
     for shift in range(0, 63, 7):
         if at >= len(data):
-            raise ContentInvalid("data that is cut short: get all of it again")
+            raise ContentInvalid("data that is cut short. Get the complete data again")
         byte = data[at]
         at += 1
         value |= (byte & 127) << shift

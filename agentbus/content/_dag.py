@@ -86,13 +86,15 @@ def name_bytes(name: str) -> bytes:
     try:
         return name.encode()
     except UnicodeEncodeError:
-        raise ContentInvalid(f"the name {name!a} is no Unicode text: rename it, then add it again") from None
+        raise ContentInvalid(f"the name {name!a} is not valid Unicode. Rename the entry, and add it again") from None
 
 
 def decode_node(data: Buffer) -> DagNode:
     """Decode a block. Raises `ContentInvalid` if it is too large, or is not a file, folder or symbolic link."""
     if len(data) > MAX_BLOCK:
-        raise ContentInvalid(f"a block of {len(data):,} bytes, more than {MAX_BLOCK:,}: add its content anew")
+        raise ContentInvalid(
+            f"a block has {len(data):,} bytes, more than the limit of {MAX_BLOCK:,}. Add its content again"
+        )
     links: list[DagLink] = []
     content: bytes | None = None
     for field, value in _fields(data):
@@ -103,7 +105,7 @@ def decode_node(data: Buffer) -> DagNode:
         else:
             raise _damaged(f"field {field}")
     if content is None:
-        raise _damaged("no word on what it is")
+        raise _damaged("its type is missing")
     return _unixfs(content, tuple(links))
 
 
@@ -133,7 +135,7 @@ def _link(data: bytes) -> DagLink:
         if field == 1 and isinstance(value, bytes):
             cid, end = Cid.read(value)
             if end != len(value):
-                raise _damaged("an address with more behind it")
+                raise _damaged("extra bytes follow an address")
         elif field == 2 and isinstance(value, bytes):
             name = _text(value)
         elif field == 3 and isinstance(value, int):
@@ -149,7 +151,7 @@ def _text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise _damaged("a name that is no Unicode text") from None
+        raise _damaged("a name is not valid Unicode") from None
 
 
 def _unixfs(content: bytes, links: tuple[DagLink, ...]) -> DagNode:
@@ -173,7 +175,7 @@ def _unixfs(content: bytes, links: tuple[DagLink, ...]) -> DagNode:
         raise _damaged(f"kind {kind}")
     is_file = kind in {NodeKind.FILE, NodeKind.RAW}
     if is_file and (len(sizes) != len(links) or numbers.get(3, len(data) + sum(sizes)) != len(data) + sum(sizes)):
-        raise _damaged("a file whose size is not that of its pieces")
+        raise _damaged("the file's size differs from the sum of its pieces")
     size = len(data) + sum(sizes) if is_file else 0
     return DagNode(NodeKind(kind), links, data, size, tuple(sizes), numbers.get(5, 0), numbers.get(6, 0))
 
@@ -205,4 +207,6 @@ def _numbers(data: bytes, limit: int) -> Sequence[int]:
 
 
 def _damaged(what: str) -> ContentInvalid:
-    return ContentInvalid(f"no node of a file or folder ({what}): the block is damaged. Get it from elsewhere")
+    return ContentInvalid(
+        f"the block is damaged: it is not a valid file or folder node ({what}). Get it from another source"
+    )

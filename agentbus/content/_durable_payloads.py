@@ -59,13 +59,13 @@ class DurablePayloadStore:
         except StorageFull as error:
             await self._remove(where)
             raise StorageFull(
-                f"{kind} of {len(payload)} bytes was not published, as {self._streams.content} has no room for it: "
-                "raise max_bytes of that stream, or publish an address of `content.put`"
+                f"{kind} of {len(payload)} bytes was not published, as {self._streams.content} has no room for it. "
+                "Raise max_bytes of that stream, or publish an address of `content.put`"
             ) from error
         except Unauthorized as error:
             raise Unauthorized(
-                f"{kind} of {len(payload)} bytes was not published: {error}: the realm is older than events of this "
-                "size. Its operator runs `agentbus realm push`"
+                f"{kind} of {len(payload)} bytes was not published: {error}. The realm is older than events of this "
+                "size. Ask its operator to run `agentbus realm push`"
             ) from error
         return LargeMessage(root=root, size=len(payload), type=kind, store=where)
 

@@ -191,6 +191,6 @@ class SealedWalk:
 
     def _invalid(self) -> ContentInvalid:
         return ContentInvalid(
-            f"{self._root} is not as a member of its group has encrypted it: pieces were changed, moved or left out."
+            f"{self._root} was altered after it was encrypted: pieces were changed, moved or left out."
             " Get the address again from its source"
         )

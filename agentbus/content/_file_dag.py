@@ -73,7 +73,7 @@ class FileBuilder:
     def add_leaf(self, cid: Cid, size: int) -> None:
         """Append a piece that was already hashed and written. Only the last piece may be smaller than `CHUNK`."""
         if self._rest or self.size % CHUNK:
-            raise ValueError("add_leaf after data that is no whole piece: add whole pieces, or data alone")
+            raise ValueError("add_leaf was called after a partial piece. Add only whole pieces, or use only add")
         self.size += size
         self._put(FilePart(DagLink("", size, cid), size), 0)
 
@@ -160,9 +160,9 @@ class FileWalk:
         cid, offset, size, depth = self._left.pop()
         node = read_node(cid, block)
         if node.kind not in {NodeKind.FILE, NodeKind.RAW}:
-            raise ContentInvalid(f"{cid} is a {node.kind.name.lower()}, not a file: list it, then open a file in it")
+            raise ContentInvalid(f"{cid} is a {node.kind.name.lower()}, not a file. List it, and open a file in it")
         if size not in {None, node.size} or depth > DEPTH:
-            raise ContentInvalid(f"block {cid} does not fit into its file, which was put together wrongly: add it anew")
+            raise ContentInvalid(f"block {cid} does not fit into its file, which is malformed. Add the file again")
         if self.size is None:
             self.size = node.size
             self._end = node.size if self._end is None else min(self._end, node.size)
@@ -179,4 +179,4 @@ class FileWalk:
             offset += size
         self._left += reversed(below)
         if len(self._left) > MOST_LEFT:
-            raise ContentInvalid(f"a file of nodes with more than {MOST_LEFT:,} links: add it anew")
+            raise ContentInvalid(f"the nodes of the file have more than {MOST_LEFT:,} links. Add the file again")

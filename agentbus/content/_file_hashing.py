@@ -99,7 +99,9 @@ def file_status(path: Path) -> os.stat_result:
     """Return the status that `check_unchanged` compares. Raises `ContentInvalid` if this is not a regular file."""
     found = path.stat()
     if not S_ISREG(found.st_mode):
-        raise ContentInvalid(f"{path} is neither a file, folder nor link: move it elsewhere, or hide it by a dot")
+        raise ContentInvalid(
+            f"{path} is neither a file, folder nor link. Move it elsewhere, or start its name with a dot"
+        )
     return found
 
 
@@ -107,7 +109,7 @@ def check_unchanged(path: Path, before: os.stat_result, size: int) -> None:
     """Raises `ContentFailed` if a file changed while `size` bytes of it were read."""
     after = path.stat()
     if (size, after.st_mtime_ns, after.st_ino) != (before.st_size, before.st_mtime_ns, before.st_ino):
-        raise ContentFailed(f"{path} changed while it was read: add it again once nothing writes to it")
+        raise ContentFailed(f"{path} changed while it was read. Add it again once nothing writes to it")
 
 
 def _ahead(pool: ThreadPoolExecutor, most: int, jobs: Iterator[Callable[[], Run]]) -> Iterator[Run]:

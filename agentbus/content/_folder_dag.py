@@ -34,7 +34,9 @@ RESERVED = re.compile(r'[<>:"\\|?*\x00-\x1f]|[. ]$|^(con|prn|aux|nul|com\d|lpt\d
 def check_name(name: str, windows: bool = WINDOWS) -> None:
     """Raise `ContentInvalid` if saving an entry with this name would leave its folder or create no file."""
     if name in {"", ".", ".."} or "/" in name or "\0" in name or (windows and RESERVED.search(name)):
-        raise ContentInvalid(f"a folder with an entry named {shown(name)}, which is no name of a file here: rename it")
+        raise ContentInvalid(
+            f"a folder has an entry named {shown(name)}, which is not a valid file name here. Rename it"
+        )
 
 
 def build_folder(entries: Iterable[DagLink], write: Write) -> DagLink:
@@ -48,7 +50,7 @@ def build_folder(entries: Iterable[DagLink], write: Write) -> DagLink:
     """
     links = tuple(entries)
     if len({link.name for link in links}) < len(links):
-        raise ContentInvalid("a folder with two entries of one name: rename one of them")
+        raise ContentInvalid("a folder has two entries with the same name. Rename one of them")
     size = 4
     for link in links:
         check_name(link.name, windows=False)
@@ -66,7 +68,7 @@ def build_symlink(target: str, write: Write) -> DagLink:
 def _shard(entries: list[tuple[int, DagLink]], depth: int, write: Write) -> DagLink:
     if depth == 8:
         names = ", ".join(shown(link.name) for _, link in entries[:2])
-        raise ContentInvalid(f"a folder with names of one hash, {names}: rename one of them")
+        raise ContentInvalid(f"two names in a folder have the same hash ({names}). Rename one of them")
     places: dict[int, list[tuple[int, DagLink]]] = {}
     for entry in entries:
         places.setdefault(entry[0] >> (56 - 8 * depth) & 255, []).append(entry)
@@ -122,9 +124,11 @@ class FolderWalk:
         if node.kind == NodeKind.SHARD:
             return self._entries(shard, node)
         if node.kind != NodeKind.FOLDER or shard.bits:
-            raise ContentInvalid(f"{shard.cid} is a {node.kind.name.lower()}, not a folder: open it as what it is")
+            raise ContentInvalid(
+                f"{shard.cid} is a {node.kind.name.lower()}, not a folder. Give the address of a folder"
+            )
         if len({link.name for link in node.links}) < len(node.links):
-            raise ContentInvalid(f"folder {shard.cid} has two entries of one name: add it anew")
+            raise ContentInvalid(f"folder {shard.cid} has two entries with the same name. Add it again")
         for link in node.links:
             check_name(link.name, self._windows)
         return [link for link in node.links if self._name in {None, link.name}]
@@ -132,7 +136,7 @@ class FolderWalk:
     def _entries(self, shard: _Shard, node: DagNode) -> list[DagLink]:
         step = node.fanout.bit_length() - 1
         if node.hash_type != HASH_TYPE or node.fanout != 1 << step or not 3 <= step <= 10 or shard.bits + step > 64:
-            raise ContentInvalid(f"folder {shard.cid} is sharded in a way that no program makes: add it anew")
+            raise ContentInvalid(f"folder {shard.cid} is sharded in an unsupported way. Add it again")
         digits = len(f"{node.fanout - 1:X}")
         sought = None if self._name is None else name_hash(self._name) >> (64 - shard.bits - step)
         found: list[DagLink] = []
@@ -140,18 +144,18 @@ class FolderWalk:
         for link in node.links:
             place, name = link.name[:digits], link.name[digits:]
             if not re.fullmatch(f"[0-9A-F]{{{digits}}}", place) or int(place, 16) >= node.fanout:
-                raise ContentInvalid(f"folder {shard.cid} has an entry without a place: add it anew")
+                raise ContentInvalid(f"folder {shard.cid} has an entry without a valid slot. Add it again")
             prefix = shard.prefix << step | int(place, 16)
             if not name:
                 below.append(_Shard(link.cid, prefix, shard.bits + step))
                 continue
             check_name(name, self._windows)
             if name_hash(name) >> (64 - shard.bits - step) != prefix:
-                raise ContentInvalid(f"folder {shard.cid} has {shown(name)} in the wrong place: add it anew")
+                raise ContentInvalid(f"folder {shard.cid} has {shown(name)} in the wrong slot. Add it again")
             found.append(link._replace(name=name))
         places = {link.name[:digits] for link in node.links}
         if len(places) < len(node.links) or (shard.bits and not places):
-            raise ContentInvalid(f"folder {shard.cid} has two entries in one place, or none: add it anew")
+            raise ContentInvalid(f"folder {shard.cid} has two entries in one slot, or an empty shard. Add it again")
         self._left += [shard for shard in reversed(below) if sought in {None, shard.prefix}]
         return [link for link in found if self._name in {None, link.name}]
 

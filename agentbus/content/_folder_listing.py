@@ -53,7 +53,7 @@ async def inner(folder: Cid, names: Sequence[str], block: Block) -> Cid:
         found = [link async for link in _links(folder, block, name)]
         if not found:
             raise ContentNotFound(
-                f"{folder} has no entry {shell_word(name)}: `agentbus content ls {folder}` shows what it has"
+                f"{folder} has no entry {shell_word(name)}. Run `agentbus content ls {folder}` to list its entries"
             )
         folder = found[0].cid
     return folder

@@ -63,14 +63,14 @@ def sealer_for(group: str, hosted: Hosted, new_key: bytes, write: Write) -> Seal
     sender = next((each for each in hosted() if isinstance(each, GroupSender) and each.group == group), None)
     if sender is None:
         raise ConfigurationError(
-            f"group={group!r}: no agent of this node belongs to it: add "
+            f"group={group!r}: no agent of this node belongs to this group. Add "
             f"agentbus.security.sealing.GroupMember({group!r}, ...) to its agents"
         )
     name = group.encode()
     block = b"".join((MAGIC, len(name).to_bytes(2, "big"), name, sender.seal_content_key(new_key)))
     if len(block) >= CHUNK:
         raise ConfigurationError(
-            f"group={group!r}: its members' keys take {len(block):,} bytes, of {CHUNK:,}: split it"
+            f"group={group!r}: the members' keys take {len(block):,} bytes, and the limit is {CHUNK:,}. Split the group"
         )
     cid = cid_of(RAW, block)
     write(cid, block)
@@ -116,7 +116,7 @@ class GroupKeyring:
             if isinstance(each, KeyOpener) and (key := each.unseal_content_key(lock.group, lock.keys)) is not None:
                 return key
         raise Unauthorized(
-            f"{file} is encrypted for group {lock.group!r}, and nobody on this node was a member when it was added: let"
+            f"{file} is encrypted for group {lock.group!r}, and nobody on this node was a member when it was added. Let"
             " a member add it again"
         )
 

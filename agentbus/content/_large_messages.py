@@ -173,7 +173,7 @@ class LargeMessageStore:
             await fetch.close()
         found = await asyncio.to_thread(self._read, store, root, told.size, readers)
         if found is None:
-            raise ContentNotFound(f"a {told.type} was removed from the content store before it was read: send it again")
+            raise ContentNotFound(f"a {told.type} was removed from the content store before it was read. Send it again")
         self._expires()
         return found
 
@@ -201,7 +201,7 @@ class LargeMessageStore:
             parts.append(bytes(walk.take(block)))
             length += len(parts[-1])
             if walk.size != size or length > size:
-                raise ContentInvalid(f"a message of {size} bytes was announced, and {root} has {walk.size}")
+                raise ContentInvalid(f"a message of {size} bytes was announced, but {root} has {walk.size} bytes")
         return b"".join(parts)
 
 

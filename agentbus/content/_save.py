@@ -370,4 +370,6 @@ def _check_room(make_room: MakeRoom | None, folder: Path, size: int) -> None:
         make_room(folder, size)
         free = shutil.disk_usage(folder).free
     if size > free:
-        raise ContentFailed(f"a file of {size:,} bytes, and the disk of {folder} has {free:,}: make room there")
+        raise ContentFailed(
+            f"the file has {size:,} bytes, but the disk of {folder} has only {free:,} bytes free. Make room there"
+        )

@@ -96,13 +96,19 @@ class Content:
             OSError: The source cannot be read.
         """
         if isinstance(source, str):
-            raise ConfigurationError(f"put({source[:40]!r}): write Path(...) for a file, .encode() for the text itself")
+            raise ConfigurationError(
+                f"put({source[:40]!r}): a string is ambiguous."
+                " Use Path(...) for a file, or .encode() for the text itself"
+            )
         bus = self._port.bus
         names = check_readers((readers,) if isinstance(readers, str) else readers)
         if names and bus.guard is None:
-            raise ConfigurationError(f"readers={names!r}: in a realm without identities anybody can use any name")
+            raise ConfigurationError(
+                f"readers={names!r}: in a realm without identities, anybody can use any name."
+                " Use identities, or omit readers"
+            )
         if names and public:
-            raise ConfigurationError(f"readers={names!r} and public=True: it is for these readers, or for anybody")
+            raise ConfigurationError(f"readers={names!r} cannot be combined with public=True. Leave one out")
         if wait_s is not None and replicas < 2:
             raise ConfigurationError(f"wait_s={wait_s!r} waits for copies in other stores. Set replicas=2 or more")
         selection = Selection(hidden=hidden, links=links, warn=self._station.log.warning, store=self._station.folder)
@@ -270,7 +276,7 @@ class Content:
         """Allow eviction and ``agentbus content gc`` to remove the content. Raises `ContentNotFound`."""
         store, realm = await asyncio.to_thread(self._station.store), self._port.bus.subjects.realm
         if not await asyncio.to_thread(store.unpin, Cid.parse(cid), realm):
-            raise ContentNotFound(f"{cid} is not in this store: `agentbus content ls` shows what is")
+            raise ContentNotFound(f"{cid} is not in this store. Run `agentbus content ls` to list its content")
 
     async def remove(self, cid: str) -> None:
         """Withdraws content: this store stops serving it at once, in every realm, whether it is pinned or not.
@@ -340,8 +346,8 @@ class Content:
         except TimeoutError:
             have, wanted = replicas.count(root)
             raise DeadlineExceeded(
-                f"{have or 'too few'} of {wanted or 'the'} stores have {root} after {timeout_s:g} s: start more nodes, "
-                "each with a store of its own; the copies are made then"
+                f"{have or 'too few'} of {wanted or 'the'} stores have {root} after {timeout_s:g} s. Start more nodes, "
+                "each with its own store, and the copies will be made"
             ) from None
 
 
@@ -350,7 +356,7 @@ def _addresses(made_from: Sequence[str]) -> Sequence[str]:
     found = (made_from,) if isinstance(made_from, str) else tuple(made_from)
     for cid in found:
         if not isinstance(cid, str):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise ConfigurationError(f"made_from={cid!r}: give the address that `put` has returned, a text")
+            raise ConfigurationError(f"made_from={cid!r} is not a string. Give the address that `put` returned")
         parse_path(cid)
     return found
 
@@ -360,6 +366,6 @@ def _there(store: BlockStore, root: Cid, cid: Cid) -> bytes:
     block = store.get(cid)
     if block is None:
         raise ContentNotFound(
-            f"{root} was removed from the store meanwhile, or damaged: try again, or run `agentbus content verify`"
+            f"{root} was removed from the store meanwhile, or is damaged. Try again, or run `agentbus content verify`"
         )
     return block

@@ -38,7 +38,7 @@ def size_of(text: str, what: str) -> int:
     """Parse a size such as ``20 GiB``, ``500MB`` or ``1.5g`` into bytes. Raises `ConfigurationError`."""
     found = _SIZE.fullmatch(text.strip())
     if found is None:
-        raise ConfigurationError(f"{what}={text!r} is no size: write 20GiB, 500MB or a number of bytes")
+        raise ConfigurationError(f"{what}={text!r} is not a size. Write 20GiB, 500MB or a number of bytes")
     number, unit, binary = found.groups()
     base = 1024 if binary or not text.strip().lower().endswith("b") else 1000
     return int(float(number.replace(",", ".")) * base ** _POWERS[(unit or "").lower()])

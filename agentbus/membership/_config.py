@@ -108,19 +108,21 @@ class MembershipConfig:
         if not 0.0 < self.timeout_s < self.period_s:
             raise ConfigurationError(
                 f"membership: timeout_s={self.timeout_s:g} with period_s={self.period_s:g}: the indirect probe needs "
-                "what remains of the period, so 0 < timeout_s < period_s"
+                "the rest of the period. Choose 0 < timeout_s < period_s"
             )
         for name in ("alpha", "gossip_s", "join_s", "reclaim_s", "lag_s", "answers"):
             if getattr(self, name) <= 0:
-                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r}: write a number above 0")
+                raise ConfigurationError(
+                    f"membership: {name}={getattr(self, name)!r} is too small. Write a number above 0"
+                )
         for name in ("indirect", "confirmations", "max_health", "push_pull_s", "revive_s", "rejoin_s", "settle_s"):
             if getattr(self, name) < 0:
-                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r}: write 0 or more")
+                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r} is too small. Write 0 or more")
         for name in ("retransmit", "fanout", "max_members", "voices"):
             if getattr(self, name) < 1:
-                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r}: write 1 or more")
+                raise ConfigurationError(f"membership: {name}={getattr(self, name)!r} is too small. Write 1 or more")
         if self.beta < 1.0 or not 0.0 < self.nack_share < 1.0:
-            raise ConfigurationError("membership: beta is 1 or more, nack_share between 0 and 1")
+            raise ConfigurationError("membership: beta must be 1 or more, and nack_share must be between 0 and 1")
         if self.agents_bytes + 512 > self.packet_bytes or self.packet_bytes > self.table_bytes:
             raise ConfigurationError("membership: agents_bytes + 512 <= packet_bytes <= table_bytes must hold")
 

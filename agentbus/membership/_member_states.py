@@ -170,7 +170,7 @@ class MemberStates:
             if news:
                 self.news.put(word)
             kind = ChangeKind.JOINED if buried is None else ChangeKind.REJOINED
-            self._notify(kind, member, "it has described itself")
+            self._notify(kind, member, "it has announced itself")
 
     def _revive(self, member: MemberRecord, word: Word, now: float) -> None:
         before, agents, dead = member.word, member.agents, member.dead
@@ -184,7 +184,7 @@ class MemberStates:
         elif before.state is State.SUSPECT:
             self._notify(ChangeKind.REFUTED, member, "it has answered")
         if agents != word.agents and not (dead or reborn):
-            self._notify(ChangeKind.CHANGED, member, "it has described itself")
+            self._notify(ChangeKind.CHANGED, member, "it has announced itself")
 
     def _suspect(self, member: MemberRecord, word: Word, now: float) -> None:
         if member.dead or member.word.epoch != word.epoch:

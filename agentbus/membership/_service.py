@@ -82,7 +82,7 @@ class Membership(Agent):
     def machine(self) -> Swim:
         """The protocol's state machine. Raises `NotConnected` before the agent has started."""
         if self._swim is None:
-            raise NotConnected("membership has not started: ask it when its node runs")
+            raise NotConnected("membership has not started. Start its node first")
         return self._swim
 
     # -- lifecycle -------------------------------------------------------------------------------------------------
@@ -145,10 +145,12 @@ class Membership(Agent):
 
     async def _hear(self, packet: Packet | None, ctx: Context) -> None:
         if packet is None:
-            ctx.log.debug("a packet of another version", topic=ctx.topic)
+            ctx.log.debug("ignored a packet that is invalid or has another version", topic=ctx.topic)
             return
         if packet.epoch != ctx.sender_epoch:
-            ctx.log.debug("a packet in another's name", source=packet.source, sender=ctx.sender)
+            ctx.log.debug(
+                "ignored a packet that names another node as its source", source=packet.source, sender=ctx.sender
+            )
             return
         swim = self.machine
         before = swim.next_deadline()

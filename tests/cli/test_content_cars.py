@@ -36,7 +36,7 @@ async def test_a_file_that_is_cut_off_adds_nothing(shell: Shell, tmp_path: Path)
     (bert.folder / "cut.car").write_bytes((shell.folder / "big.car").read_bytes()[: 2 << 20])
     ended = await bert.run("import", "cut.car")
     assert ended.status == 1
-    assert "the CAR file is cut short: get all of it again" in ended.err
+    assert "the CAR file is cut short, although the blocks before the cut are intact" in ended.err
     assert (await bert.run("ls", "--json")).objects == []
 
 
@@ -49,7 +49,7 @@ async def test_blocks_that_only_the_store_has_do_not_complete_a_file(shell: Shel
     (shell.folder / "root.car").write_bytes(write_header(roots) + frame(*first))
     ended = await shell.run("import", "root.car", "--public")
     assert ended.status == 1
-    assert "is not whole" in ended.err
+    assert "is incomplete" in ended.err
     assert [tree["public"] for tree in (await shell.run("ls", "--json")).objects] == [False]
 
 

@@ -56,7 +56,7 @@ def test_a_link_is_read_whole_in_any_order_or_not_at_all() -> None:
 @pytest.mark.parametrize(
     ("data", "says"),
     [
-        (b"", "no word on what it is"),
+        (b"", "its type is missing"),
         (b"hello world\n", "a field of type 0|field|cut short"),
         (field(1, b"") + field(1, b""), "field 1"),
         (field(3, 5), "field 3"),
@@ -65,10 +65,10 @@ def test_a_link_is_read_whole_in_any_order_or_not_at_all() -> None:
         (b"\x0a\xff\xff\xff\xff\xff\xff\xff\x7f", "a field longer than the block"),
         (b"\xff" * 20, "more than 63 bits"),
         (field(2, b"") + unixfs(NodeKind.FOLDER), "a link without an address"),
-        (field(2, field(1, EMPTY.to_bytes() + b"x")) + unixfs(NodeKind.FOLDER), "more behind it"),
-        (field(2, field(1, EMPTY.to_bytes()) + field(2, b"\xff")) + unixfs(NodeKind.FOLDER), "no Unicode text"),
-        (link(EMPTY) + unixfs(NodeKind.FILE), "a file whose size is not that of its pieces"),
-        (link(EMPTY) + unixfs(NodeKind.FILE, field(3, 9), field(4, 8)), "a file whose size is not that of its pieces"),
+        (field(2, field(1, EMPTY.to_bytes() + b"x")) + unixfs(NodeKind.FOLDER), "extra bytes follow"),
+        (field(2, field(1, EMPTY.to_bytes()) + field(2, b"\xff")) + unixfs(NodeKind.FOLDER), "not valid Unicode"),
+        (link(EMPTY) + unixfs(NodeKind.FILE), "size differs from the sum of its pieces"),
+        (link(EMPTY) + unixfs(NodeKind.FILE, field(3, 9), field(4, 8)), "size differs from the sum of its pieces"),
         (unixfs(NodeKind.FILE, field(4, 8)), "more sizes than links"),
     ],
 )
@@ -105,5 +105,5 @@ def test_a_block_that_would_grow_in_memory_is_refused(data: bytes) -> None:
 
 
 def test_a_name_that_is_no_text_is_to_be_renamed() -> None:
-    with pytest.raises(ContentInvalid, match=r"'caf\\udce9' is no Unicode text: rename it"):
+    with pytest.raises(ContentInvalid, match=r"'caf\\udce9' is not valid Unicode. Rename"):
         encode_node(DagNode(NodeKind.FOLDER, (DagLink("caf\udce9", 1, EMPTY),)))

@@ -61,7 +61,7 @@ def test_all_pieces_are_equally_deep(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_piece_can_not_follow_a_broken_one() -> None:
     builder = FileBuilder()
     builder.add_leaf(cid_of(RAW, b"x"), 1)
-    with pytest.raises(ValueError, match="add whole pieces"):
+    with pytest.raises(ValueError, match="Add only whole pieces"):
         builder.add_leaf(cid_of(RAW, b"x"), 1)
 
 
@@ -75,7 +75,7 @@ def test_pieces_of_older_programs_are_read() -> None:
 
 def test_a_folder_is_no_file() -> None:
     blocks = Blocks()
-    with pytest.raises(ContentInvalid, match="is a folder, not a file: list it"):
+    with pytest.raises(ContentInvalid, match="is a folder, not a file. List it"):
         blocks.read(blocks.node(unixfs(NodeKind.FOLDER)))
 
 
@@ -98,7 +98,7 @@ def test_a_very_deep_file_is_refused() -> None:
     blocks = Blocks()
     blocks.write(cid_of(RAW, b"abc"), b"abc")
     assert blocks.read(chain(blocks, cid_of(RAW, b"abc"), 1, 32, 3)) == b"abc"
-    with pytest.raises(ContentInvalid, match="was put together wrongly"):
+    with pytest.raises(ContentInvalid, match="is malformed"):
         blocks.read(chain(blocks, cid_of(RAW, b"abc"), 1, 33, 3))
 
 

@@ -56,29 +56,29 @@ def test_one_entry_of_a_large_folder_needs_few_blocks() -> None:
 @pytest.mark.parametrize("name", ["", ".", "..", "/etc/passwd", "../up", "a/b", "a\0b"])
 def test_an_entry_that_leads_out_of_its_folder_is_refused(name: str) -> None:
     blocks = Blocks()
-    with pytest.raises(ContentInvalid, match="no name of a file here: rename it"):
+    with pytest.raises(ContentInvalid, match="not a valid file name here. Rename it"):
         build_folder([DagLink(name, 0, LEAF)], blocks.write)
     root = blocks.node(link(LEAF, name) + unixfs(NodeKind.FOLDER))
-    with pytest.raises(ContentInvalid, match="no name of a file here"):
+    with pytest.raises(ContentInvalid, match="not a valid file name here"):
         list(read_folder(root, blocks.get_checked))
     if name:
         root = blocks.node(link(LEAF, f"{name_hash(name) >> 56:02X}{name}") + unixfs(NodeKind.SHARD, *SHARD))
-        with pytest.raises(ContentInvalid, match="no name of a file here"):
+        with pytest.raises(ContentInvalid, match="not a valid file name here"):
             list(read_folder(root, blocks.get_checked))
 
 
 @pytest.mark.parametrize("name", ["..\\up", "C:", "a:stream", "nul", "COM1.txt", "end.", "end ", "what?"])
 def test_names_that_windows_takes_for_others_are_refused_there_alone(name: str) -> None:
     check_name(name, windows=False)
-    with pytest.raises(ContentInvalid, match="rename it"):
+    with pytest.raises(ContentInvalid, match="Rename"):
         check_name(name, windows=True)
 
 
 def test_two_entries_of_one_name_are_refused() -> None:
     blocks = Blocks()
-    with pytest.raises(ContentInvalid, match="two entries of one name"):
+    with pytest.raises(ContentInvalid, match="two entries with the same name"):
         build_folder([DagLink("a", 0, LEAF), DagLink("a", 1, LEAF)], blocks.write)
-    with pytest.raises(ContentInvalid, match="two entries of one name"):
+    with pytest.raises(ContentInvalid, match="two entries with the same name"):
         list(read_folder(blocks.node(link(LEAF, "a") * 2 + unixfs(NodeKind.FOLDER)), blocks.get_checked))
 
 
@@ -93,15 +93,15 @@ def test_a_few_shards_that_stand_for_endless_entries_are_refused() -> None:
     root = shard(blocks, LEAF, "a")
     for _ in range(7):
         root = shard(blocks, root)
-    with pytest.raises(ContentInvalid, match="'a' in the wrong place"):
+    with pytest.raises(ContentInvalid, match="'a' in the wrong slot"):
         list(read_folder(root, blocks.get_checked))
     root = blocks.node(unixfs(NodeKind.SHARD, *SHARD))
     assert list(read_folder(root, blocks.get_checked)) == []
-    with pytest.raises(ContentInvalid, match="two entries in one place, or none"):
+    with pytest.raises(ContentInvalid, match="two entries in one slot, or an empty shard"):
         list(read_folder(shard(blocks, root), blocks.get_checked))
     for _ in range(9):
         root = shard(blocks, root)
-    with pytest.raises(ContentInvalid, match="sharded in a way that no program makes"):
+    with pytest.raises(ContentInvalid, match="sharded in an unsupported way"):
         list(read_folder(root, blocks.get_checked))
 
 
@@ -109,10 +109,10 @@ def test_a_few_shards_that_stand_for_endless_entries_are_refused() -> None:
     ("data", "says"),
     [
         (unixfs(NodeKind.FILE), "is a file, not a folder"),
-        (unixfs(NodeKind.SHARD), "in a way that no program makes"),
-        (unixfs(NodeKind.SHARD, field(5, 0x22), field(6, 2**60)), "in a way that no program makes"),
-        (link(LEAF, "xyz") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a place"),
-        (link(LEAF, "A") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a place"),
+        (unixfs(NodeKind.SHARD), "in an unsupported way"),
+        (unixfs(NodeKind.SHARD, field(5, 0x22), field(6, 2**60)), "in an unsupported way"),
+        (link(LEAF, "xyz") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a valid slot"),
+        (link(LEAF, "A") + unixfs(NodeKind.SHARD, *SHARD), "an entry without a valid slot"),
     ],
 )
 def test_what_is_no_folder_says_why(data: bytes, says: str) -> None:

@@ -163,7 +163,7 @@ async def _parts(node: Node, cid: str) -> AsyncIterator[bytes]:
 
 async def test_who_is_no_member_encrypts_nothing(tmp_path: Path) -> None:
     async with company(tmp_path, "anna") as they:
-        with pytest.raises(ConfigurationError, match=r"no agent of this node belongs to it: add .*GroupMember"):
+        with pytest.raises(ConfigurationError, match=r"no agent of this node belongs to this group. Add .*GroupMember"):
             await they.nodes["anna"].content.put(DATA, group="sales")
         with pytest.raises(Unauthorized, match="can't seal for group 'finance'"):
             await they.put("carl")

@@ -44,13 +44,15 @@ class PublicBlocks:
     def root(self, cid: Cid) -> bytes:
         """Return the block that a client requested, or raise `GatewayRefusal`."""
         if (block := self.get(cid)) is None:
-            raise GatewayRefusal(404, f"no public content {cid} is here: its owner can add it with public=True")
+            raise GatewayRefusal(
+                404, f"no public content {cid} is available here. Its owner can add it with public=True"
+            )
         return block
 
     def need(self, cid: Cid) -> bytes:
         """Return a linked block, or raise `ContentInvalid`."""
         if (block := self.get(cid)) is None:
-            raise ContentInvalid(f"block {cid} is missing or not public: add its content again, with public=True")
+            raise ContentInvalid(f"block {cid} is missing or not public. Add its content again with public=True")
         return block
 
 
@@ -78,7 +80,7 @@ def find(blocks: PublicBlocks, root: Cid, asked: GatewayRequest) -> ResolvedPath
             entry = _entry(blocks, last, name, passed)
             blocks.need(entry)
         except ContentInvalid as error:
-            raise GatewayRefusal(404, f"no {shown(name)} in {shown(seen)}: {error}") from None
+            raise GatewayRefusal(404, f"there is no {shown(name)} in {shown(seen)}: {error}") from None
         last, seen = entry, f"{seen}/{name}"
     return ResolvedPath(tuple(passed), last, _span(blocks, last, *asked.span) if asked.span else None)
 
@@ -90,7 +92,7 @@ def _entry(blocks: PublicBlocks, folder: Cid, name: str, passed: list[Cid]) -> C
         passed.append(cid)
         for link in walk.take(blocks.need(cid)):
             return link.cid
-    raise ContentInvalid("the folder has no such entry, see its list with ?format=car&dag-scope=entity")
+    raise ContentInvalid("the folder has no such entry. List the folder with ?format=car&dag-scope=entity")
 
 
 def _span(blocks: PublicBlocks, cid: Cid, first: int, last: int | None) -> range | None:
@@ -103,7 +105,7 @@ def _span(blocks: PublicBlocks, cid: Cid, first: int, last: int | None) -> range
     end = size if last is None else last + 1 + (size if last < 0 else 0)
     if begin > max(size - 1, 0) or end < min(size, 1):
         raise GatewayRefusal(
-            400, f"none of these entity-bytes are in the file, which has {size:,}: ask for 0:{max(size - 1, 0)}"
+            400, f"none of these entity-bytes are in the file, which has {size:,} bytes. Ask for 0:{max(size - 1, 0)}"
         )
     span = range(max(begin, 0), min(end, size))
     return None if len(span) == size else span
@@ -142,7 +144,7 @@ def walk(blocks: PublicBlocks, found: ResolvedPath, scope: Scope, *, dups: bool)
             if enter:
                 left += reversed(_below(read_node(cid, block), span, whole=scope == "all"))
             if len(left) > MOST_LEFT:
-                raise ContentInvalid(f"{found.last} has nodes with more than {MOST_LEFT:,} links: add it anew")
+                raise ContentInvalid(f"{found.last} has nodes with more than {MOST_LEFT:,} links. Add it again")
 
 
 def _below(node: DagNode, span: range | None, *, whole: bool) -> list[tuple[Cid, range | None]]:

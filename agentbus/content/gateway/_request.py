@@ -19,7 +19,7 @@ PROBE = "bafkqaaa"
 """The address of empty content, which clients request to detect a gateway."""
 RAW_TYPE, CAR_TYPE = "application/vnd.ipld.raw", "application/vnd.ipld.car"
 TYPES = {RAW_TYPE: "raw", CAR_TYPE: "car"}
-WANTED = "ask for blocks with ?format=raw, or for all blocks of a file or folder with ?format=car"
+WANTED = "Ask for blocks with ?format=raw, or for all blocks of a file or folder with ?format=car"
 VARIANTS = {"version": ("1",), "order": ("dfs", "unk"), "dups": ("y", "n")}
 """The parameters of a CAR response, with their supported values."""
 
@@ -71,13 +71,13 @@ def read_request(target: str, accept: str = "") -> GatewayRequest:
         url = urlsplit(quote(target, safe=printable, errors="surrogateescape"))
         query = {name: values[0] for name, values in parse_qs(url.query, max_num_fields=32).items()}
     except ValueError:
-        raise GatewayRefusal(
-            400, f"{shown(target)} is no address that can be read: write /ipfs/CID?format=raw"
-        ) from None
+        raise GatewayRefusal(400, f"{shown(target)} is not a valid URL. Write /ipfs/CID?format=raw") from None
     root, path = _content_path(url.path)
     form, variant = _form(query.get("format", ""), accept)
     if form == "raw" and path:
-        raise GatewayRefusal(400, "a block has no path: ask for its own address, or for ?format=car")
+        raise GatewayRefusal(
+            400, "a raw block cannot be requested by a path. Ask for its own address, or use ?format=car"
+        )
     if form == "raw":
         location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form})}"
         return GatewayRequest(root=root, filename=query.get("filename", ""), location=location)
@@ -85,7 +85,9 @@ def read_request(target: str, accept: str = "") -> GatewayRequest:
     for name, value in variant.items():
         if value not in VARIANTS[name]:
             raise GatewayRefusal(
-                400, f"no CAR with {name}={shown(value)}: this gateway has {' and '.join(VARIANTS[name])}"
+                400,
+                f"a CAR with {name}={shown(value)} is not available."
+                f" This gateway supports {' and '.join(VARIANTS[name])}",
             )
     named = {f"car-{name}": value for name, value in variant.items()}
     location = "" if "format" in query else f"{url.path}?{urlencode({**query, 'format': form, **named})}"
@@ -105,15 +107,17 @@ def _content_path(raw: str) -> tuple[Cid | None, tuple[str, ...]]:
     """Split a URL path into the address and the names. Names are decoded separately, as they may contain ``%2F``."""
     space, _, rest = raw.lstrip("/").partition("/")
     if space != "ipfs" or not rest.strip("/"):
-        raise GatewayRefusal(404, f"nothing is at {shown(unquote(raw))}: content is at /ipfs/CID, and {WANTED}")
+        raise GatewayRefusal(404, f"nothing is at {shown(unquote(raw))}. Content is at /ipfs/CID. {WANTED}")
     text, *encoded = [part for part in rest.split("/") if part]
     try:
         names = tuple(unquote_to_bytes(part).decode() for part in encoded)
     except UnicodeDecodeError:
-        raise GatewayRefusal(400, "a path that is no Unicode text: encode it in UTF-8") from None
+        raise GatewayRefusal(400, "the path is not valid Unicode. Encode it in UTF-8") from None
     for name in names:
         if name in {".", ".."} or "/" in name or "\0" in name:
-            raise GatewayRefusal(400, f"{shown(name)} is no name in a folder: write the path from the address on")
+            raise GatewayRefusal(
+                400, f"{shown(name)} is not a valid name in a folder. Write the plain path after the address"
+            )
     if text.lower() == PROBE:
         return None, names
     try:
@@ -127,16 +131,20 @@ def _form(named: str, accept: str) -> tuple[str, dict[str, str]]:
     offers = _offers(accept)
     if named:
         if named not in TYPES.values():
-            raise GatewayRefusal(406, f"no format {shown(named)}: {WANTED}")
+            raise GatewayRefusal(406, f"the format {shown(named)} is not supported. {WANTED}")
         return named, next((variant for kind, variant in offers if TYPES.get(kind) == named), dict[str, str]())
     for kind, variant in offers:
         if kind in TYPES and all(value in VARIANTS[name] for name, value in variant.items()):
             return TYPES[kind], variant
     if any(kind in TYPES for kind, _ in offers):
-        raise GatewayRefusal(406, f"no CAR as in {shown(accept)}: this gateway has version=1; order=dfs; dups=y or n")
+        raise GatewayRefusal(
+            406,
+            f"the CAR variant in {shown(accept)} is not available."
+            " This gateway supports version=1; order=dfs; dups=y or n",
+        )
     if offers and not any("*" in kind for kind, _ in offers):
-        raise GatewayRefusal(406, f"nothing here is of type {shown(accept)}: {WANTED}")
-    raise GatewayRefusal(400, f"no format is named: {WANTED}")
+        raise GatewayRefusal(406, f"the type {shown(accept)} is not supported. {WANTED}")
+    raise GatewayRefusal(400, f"the request names no format. {WANTED}")
 
 
 def _offers(accept: str) -> list[tuple[str, dict[str, str]]]:
@@ -159,13 +167,15 @@ def _scope(query: Mapping[str, str]) -> Scope:
         case "block" | "entity" | "all" as scope:
             return scope
         case other:
-            raise GatewayRefusal(400, f"dag-scope={shown(other)}: write block, entity or all")
+            raise GatewayRefusal(400, f"dag-scope={shown(other)} is not supported. Write block, entity or all")
 
 
 def _span(text: str) -> tuple[int, int | None]:
     if not (found := re.fullmatch(r"(-?\d{1,18}):(-?\d{1,18}|\*)", text, re.ASCII)):
         raise GatewayRefusal(
-            400, f"entity-bytes={shown(text)}: write the first and the last byte, as in 0:1023 or -1024:*"
+            400,
+            f"entity-bytes={shown(text)} is not a valid range."
+            " Write the first and the last byte, as in 0:1023 or -1024:*",
         )
     first, last = found.groups()
     return int(first), None if last == "*" else int(last)

@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 try:
     from aiohttp import web
 except ImportError:
-    raise ConfigurationError("the gateway needs aiohttp: pip install 'agentbus-network[web]'") from None
+    raise ConfigurationError("the gateway needs aiohttp. Run: pip install 'agentbus-network[web]'") from None
 
-FULL = b"too many clients are connected: try again in some seconds\n"
+FULL = b"too many clients are connected. Try again in a few seconds\n"
 LEAVE_S = 1.0
 """Seconds that a refused client has to read the error response."""
 
@@ -91,7 +91,9 @@ class Gateway:
         try:
             self._server = await asyncio.get_running_loop().create_server(self._connections.accept, host, port)
         except (OSError, OverflowError) as error:
-            raise ConfigurationError(f"no gateway at {host}:{port} ({error}): choose another port or host") from error
+            raise ConfigurationError(
+                f"the gateway cannot listen on {host}:{port} ({error}). Choose another port or host"
+            ) from error
         self._threads = ThreadPoolExecutor(THREADS, "agentbus-gateway")
         port = self._server.sockets[0].getsockname()[1]
         self.url = f"http://{f'[{host}]' if ':' in host else host}:{port}"
@@ -126,10 +128,10 @@ class Gateway:
             return web.Response(status=204, headers=HEADERS | PREFLIGHT)
         if request.method not in {"GET", "HEAD"}:
             raise GatewayRefusal(
-                405, f"no {request.method} here: content is added with `agentbus content add --public`"
+                405, f"{request.method} is not allowed. Add content with `agentbus content add --public`"
             )
         if request.headers.get("Service-Worker") == "script":
-            raise GatewayRefusal(400, "blocks are no programs: a service worker can't be loaded from here")
+            raise GatewayRefusal(400, "a service worker cannot be loaded from this gateway")
         asked = read_request(request.raw_path, ",".join(request.headers.getall("Accept", [])))
         found = await self._in_thread(partial(answer, self._blocks, asked))
         headers = HEADERS | found.headers | {"Etag": f'"{found.etag}"'}
@@ -156,7 +158,7 @@ class Gateway:
         except (ConnectionError, TimeoutError):
             pass  # The client has disconnected or stalled.
         except AgentBusError as error:
-            self._log.warning("an answer of the gateway ended early", path=request.raw_path, error=str(error))
+            self._log.warning("a gateway response ended early", path=request.raw_path, error=str(error))
         if request.transport is not None:
             request.transport.abort()
 

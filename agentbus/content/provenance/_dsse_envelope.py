@@ -59,11 +59,11 @@ def decode_envelope(data: bytes) -> tuple[bytes, tuple[EnvelopeSignature, ...]]:
         case {"payload": str(payload), "payloadType": str(kind), "signatures": [*signatures]}:
             pass
         case _:
-            raise ContentInvalid(f"no envelope (DSSE): payload, payloadType or signatures is missing. {AGAIN}")
+            raise ContentInvalid(f"this is not a DSSE envelope: payload, payloadType or signatures is missing. {AGAIN}")
     if kind != PAYLOAD_TYPE:
         raise ContentInvalid(f"the envelope holds {kind[:60]!r}: a statement of in-toto has the type {PAYLOAD_TYPE}")
     if len(signatures) > MAX_SIGNATURES:
-        raise ContentInvalid(f"the envelope has {len(signatures):,} signatures: remove all but {MAX_SIGNATURES}")
+        raise ContentInvalid(f"the envelope has {len(signatures):,} signatures. Remove all but {MAX_SIGNATURES}")
     return read_base64(payload, "payload"), tuple(_signature(each) for each in signatures)
 
 
@@ -89,9 +89,11 @@ def _signature(told: Any) -> EnvelopeSignature:
             key_id = told.get("keyid")
             return EnvelopeSignature(key_id if isinstance(key_id, str) else "", read_base64(value, "signature"))
         case _:
-            raise ContentInvalid(f"an envelope with a signature that has no 'sig'. {AGAIN}")
+            raise ContentInvalid(f"a signature in the envelope has no 'sig'. {AGAIN}")
 
 
 def _check_size(data: bytes) -> None:
     if len(data) > MAX_ENVELOPE:
-        raise ContentInvalid(f"a statement of {len(data):,} bytes: at most {MAX_ENVELOPE:,} are allowed. {AGAIN}")
+        raise ContentInvalid(
+            f"the statement has {len(data):,} bytes, but at most {MAX_ENVELOPE:,} are allowed. {AGAIN}"
+        )

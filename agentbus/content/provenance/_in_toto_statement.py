@@ -86,8 +86,8 @@ def encode_statement(origin: Origin) -> bytes:
     """The statement as JSON. Raises `ContentInvalid` if there are more than `MAX_INPUTS` inputs."""
     if len(origin.made_from) > MAX_INPUTS:
         raise ContentInvalid(
-            f"made_from names {len(origin.made_from):,} inputs, more than {MAX_INPUTS:,}: add a folder that holds "
-            "them, and name that"
+            f"made_from names {len(origin.made_from):,} inputs, more than {MAX_INPUTS:,}. Add a folder that holds "
+            "them, and name that folder"
         )
     program = origin.program[:MAX_PROGRAM].encode(errors="replace").decode()  # File names may contain lone surrogates.
     enrolment = [{"name": ENROLMENT, "content": b64encode(origin.enrolment).decode()}] if origin.enrolment else []
@@ -118,7 +118,8 @@ def decode_statement(payload: bytes) -> Origin:
     match told:
         case {"_type": str(kind), "predicateType": str(about)} if (kind, about) != (STATEMENT_TYPE, PREDICATE_TYPE):
             raise ContentInvalid(
-                f"a statement of type {kind[:60]!r} with {about[:60]!r}: agentbus reads {STATEMENT_TYPE} with "
+                f"the statement has the type {kind[:60]!r} with {about[:60]!r}, but agentbus reads {STATEMENT_TYPE}"
+                " with "
                 f"{PREDICATE_TYPE}. Read it with a tool for in-toto"
             )
         case {
@@ -159,7 +160,7 @@ def decode_statement(payload: bytes) -> Origin:
             )
         case _:
             raise ContentInvalid(
-                "a statement that agentbus has not written, or that is damaged: a field is missing or too long. "
+                "the statement is damaged, or agentbus has not written it: a field is missing or too long. "
                 f"Read it with a tool for in-toto. {AGAIN}"
             )
 
@@ -192,18 +193,18 @@ def _artifact(told: Any) -> tuple[Cid, str]:
                 return cid, ""
             if cid.codec != RAW:  # the address of a raw block is the hash of the file
                 return cid, sha256
-            raise ContentInvalid(f"a statement with the address {shown(uri)} and the hash of something else. {AGAIN}")
+            raise ContentInvalid(f"the statement has the address {shown(uri)} but the hash of something else. {AGAIN}")
         case _:
-            raise ContentInvalid(f"a statement with an artifact that has no address or no sha256. {AGAIN}")
+            raise ContentInvalid(f"an artifact in the statement has no address or no sha256. {AGAIN}")
 
 
 def _name(name: str, what: str) -> str:
     if len(name) > MAX_NAME:
-        raise ContentInvalid(f"a statement whose {what} has a name of {len(name):,} characters. {AGAIN}")
+        raise ContentInvalid(f"the name of the {what} in the statement has {len(name):,} characters. {AGAIN}")
     try:
         return check_name(name, what)
     except SubjectError as error:
-        raise ContentInvalid(f"a statement with a creator that can't be: {error}. {AGAIN}") from None
+        raise ContentInvalid(f"the statement names an invalid creator: {error}. {AGAIN}") from None
 
 
 def _time(text: str) -> int:
@@ -212,7 +213,7 @@ def _time(text: str) -> int:
             return (datetime.fromisoformat(text) - EPOCH) // timedelta(microseconds=1)
     except ValueError:
         pass
-    raise ContentInvalid(f"a statement with the time {text[:40]!r}, which is none in UTC. {AGAIN}")
+    raise ContentInvalid(f"the statement has the time {text[:40]!r}, which is not a valid time in UTC. {AGAIN}")
 
 
 def _enrolment(told: list[Any]) -> bytes:

@@ -10,7 +10,7 @@ from ._signed_statements import OriginClaim
 
 COLUMNS = ("MADE", "ARTIFACT", "BY", "PROGRAM", "PROOF")
 UNKNOWN = "no statement"
-ELSEWHERE = " (goes on at its other line)"
+ELSEWHERE = " (continued on another line)"
 
 Row = tuple[str, str, str, str, str]
 

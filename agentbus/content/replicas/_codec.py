@@ -90,4 +90,4 @@ def _read(kind: type[M], payload: bytes) -> M:
 
 def _check(right: bool, wire: Message) -> None:
     if not right:
-        raise SchemaMismatch(f"a {wire.DESCRIPTOR.full_name} with values that no node sends")
+        raise SchemaMismatch(f"a {wire.DESCRIPTOR.full_name} has invalid values")

@@ -117,7 +117,7 @@ class ReplicaStore:
                 if how is ReplicaState.COPY:
                     self._items[item.key] = item, how
                 return how
-        raise ContentNotFound(f"{item.root} is not here for the readers that it is to be kept for")
+        raise ContentNotFound(f"{item.root} is not in this store with the readers that its replica needs")
 
     def release(self, item: Item) -> None:
         """Release a replica. Its blocks are evicted when room is needed."""

@@ -124,7 +124,7 @@ class Replicas:
         """
         await self._look(soon=True)
         if self._copies is None or not self.count(root)[1]:
-            raise ContentNotFound(f"{root} is not in this store with replicas=2 or more: add it again")
+            raise ContentNotFound(f"{root} is not in this store with replicas=2 or more. Add it again with that option")
         waits: asyncio.Future[None] = self._bus.loop.create_future()
         self._waiting[waits] = _ReplicaWaiter(root, progress)
         try:
@@ -145,7 +145,7 @@ class Replicas:
         return self._keeping.copies
 
     def _begin(self, work: Coroutine[Any, Any, object]) -> None:
-        task = self._bus.loop.create_task(work, name=f"{self._name}: content: look after copies")
+        task = self._bus.loop.create_task(work, name=f"{self._name}: content: replicate")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -168,7 +168,7 @@ class Replicas:
         try:
             await work
         except (AgentBusError, OSError) as error:
-            self._log.debug("can't look after copies", why=str(error))
+            self._log.debug("replication could not use the store", why=str(error))
             return False
         self._tick()
         return True
@@ -189,7 +189,7 @@ class Replicas:
         self._tick()
 
     def _failed(self, item: Item, error: Exception) -> None:
-        self._log.debug("no copy", cid=str(item.root), why=str(error))
+        self._log.debug("a replica could not be fetched", cid=str(item.root), why=str(error))
         if self._copies is not None:
             self._copies.own.failed(item)
 
@@ -269,7 +269,7 @@ class Replicas:
         elif not self._told:
             self._told = True
             self._log.warning(
-                "too few nodes with a store of their own: more copies are made when others come",
+                "too few nodes have their own store. More copies will be made when further nodes join",
                 cid=str(effect.item.root),
                 copies=effect.copies,
                 wanted=effect.item.replicas,

@@ -397,5 +397,5 @@ class BlockStore:
             unpin = "run `agentbus content unpin` for what you no longer need, or " if pinned else ""
             raise ContentStoreFull(
                 f"the content store {self.folder} has no room for {needed:,} more bytes: {pinned:,} of its"
-                f" {self.limit:,} are pinned: {unpin}raise AGENTBUS_CONTENT_LIMIT"
+                f" {self.limit:,} bytes are pinned. To make room, {unpin}raise AGENTBUS_CONTENT_LIMIT"
             )

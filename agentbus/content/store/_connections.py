@@ -62,7 +62,7 @@ class IndexConnections:
         if self.inherited:
             raise Closed(INHERITED)
         if self.closed:
-            raise ContentFailed(f"the content store {self._path.parent} was closed: open it again")
+            raise ContentFailed(f"the content store {self._path.parent} was closed. Open it again")
 
     def writer(self) -> Connection:
         """The connection for transactions. The caller holds `writing`."""

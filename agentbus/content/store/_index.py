@@ -193,7 +193,9 @@ class Index:
             self._connections.check()
             code = getattr(error, "sqlite_errorcode", 0)
             if code in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_IOERR_SHMSIZE):
-                raise ContentStoreFull(f"no room on the disk for {self._path.parent} ({error}): free some") from error
+                raise ContentStoreFull(
+                    f"no room on the disk for {self._path.parent} ({error}). Free some disk space"
+                ) from error
             raise ContentFailed(
                 f"the index {self._path} can't be used ({error}). Check the disk. If the index is damaged, move the"
                 " files index.db* away and run `agentbus content verify --repair`, or move the folder away"

@@ -340,11 +340,11 @@ def failure(folder: Path, error: OSError) -> ContentFailed:
     """Translate an `OSError` into an error of the content store."""
     if error.errno in FULL:
         return ContentStoreFull(
-            f"no room on the disk for {folder} ({error.strerror}): free some, or run `agentbus content gc`"
+            f"no room on the disk for {folder} ({error.strerror}). Free some disk space, or run `agentbus content gc`"
         )
     if error.errno in (errno.EACCES, errno.EROFS):
         return ContentFailed(
             f"this user cannot use the content store {folder} ({error.strerror}). Check its permissions, or set"
             " AGENTBUS_CONTENT to another folder"
         )
-    return ContentFailed(f"can't write to {folder} ({error.strerror or error}): check the disk and its permissions")
+    return ContentFailed(f"can't write to {folder} ({error.strerror or error}). Check the disk and its permissions")

@@ -211,7 +211,7 @@ class StoreWriter:
             self.commit()
             if tree in self._failed:
                 self._failed.discard(tree)
-                raise ContentFailed(f"{root} was removed from the store while it was being added: add it again")
+                raise ContentFailed(f"{root} was removed from the store while it was being added. Add it again")
 
     def drop(self, tree: int) -> None:
         """Remove a tree. Uncommitted blocks that only this tree needs are freed at once, even on a full disk."""

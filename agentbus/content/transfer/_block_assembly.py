@@ -157,12 +157,12 @@ class PartialBlock:
         """
         end = at + len(data)
         if size > MAX_BLOCK or end > size or at % UNIT or (end < size and (end % UNIT or not data)):
-            raise ValueError("a piece that no block has")
+            raise ValueError("a piece with an invalid offset or size")
         if not self._known:
             self._known, self.size = True, size
             self._data = data if len(data) == size else self._buffers.take(size)
         elif size != self.size:
-            raise ValueError("two sizes of one block")
+            raise ValueError("two different sizes for one block")
         self._givers.add(giver)
         if not isinstance(self._data, bytes):
             self._data[at:end] = data

@@ -118,7 +118,7 @@ class Fetch:
                     self._extra.discard(cid)
             if data is None and self._task.done():
                 await self.done()
-                raise ContentNotFound(f"{cid} is no part of {self.root}, or was removed")
+                raise ContentNotFound(f"{cid} is not part of {self.root}, or was removed")
             if data is None:
                 answer: asyncio.Future[bytes | None] = self._bus.loop.create_future()
                 self._wanted.setdefault(cid, []).append(answer)
@@ -328,15 +328,18 @@ class Fetch:
         if self._bus.loop.time() - self._lacking_s < (GONE_S if self._had else NOBODY_S):
             return
         if not self._bus.transport.connected:
-            raise NotConnected(f"{self.root} can't be fetched without a link to {self._bus.transport.url}")
+            raise NotConnected(f"{self.root} can't be fetched without a connection to {self._bus.transport.url}")
         if self._rejected:
             raise ContentNotFound(
                 f"{self.root} is damaged in the stores that have it. Run `agentbus content verify --repair` there, or"
                 " add the content again"
             )
         if self._had:
-            raise ContentNotFound(f"nobody who is there has {self.root} any more: try again when its holder is back")
-        raise ContentNotFound(f"nobody who is there has {self.root}, or gives it to {self._port.source!r}")
+            raise ContentNotFound(f"no reachable node has {self.root} any more. Try again when its holder is back")
+        raise ContentNotFound(
+            f"no reachable node has {self.root} and allows {self._port.source!r} to read it."
+            " Check the address and its readers, and that its holder is running"
+        )
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._timer.cancel()

@@ -189,7 +189,7 @@ class Download:
             return None
         try:
             if len(data) != max(0, min(piece.length, size - piece.at)):
-                raise ValueError("a piece of another length than asked for")
+                raise ValueError("a piece of a different length than requested")
             if piece.at and piece.at >= size:
                 return None  # The link declared a larger block.
             block = part.put(inbox, piece.at, size, data)

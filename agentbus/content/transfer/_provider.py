@@ -46,7 +46,7 @@ class ProviderResponder:
             return
         self._questions.extend((read_query(payload), inbound) for payload in inbound.frame.payloads)
         if self._telling is None:
-            name = f"{self._port.source}: content: tell who asks"
+            name = f"{self._port.source}: content: answer queries"
             self._telling = self._bus.loop.create_task(self._tell(), name=name)
 
     async def _tell(self) -> None:

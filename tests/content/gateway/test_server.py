@@ -137,7 +137,7 @@ async def test_what_is_not_public_is_not_there(client: Client) -> None:
         status, body = await client.ask(f"/ipfs/{HELLO}?format={form}")
         assert (status, body) == (
             404,
-            f"no public content {HELLO} is here: its owner can add it with public=True\n".encode(),
+            f"no public content {HELLO} is available here. Its owner can add it with public=True\n".encode(),
         )
         assert client.headers["Cache-Control"] == "no-store"
         assert (await client.ask(f"/ipfs/{HELLO}?format={form}", If_None_Match="*"))[0] == 404
@@ -251,7 +251,7 @@ async def test_a_gateway_that_stops_ends_its_connections(tmp_path: Path) -> None
 
 async def test_a_port_that_is_taken_is_an_error_with_a_remedy(client: Client) -> None:
     port = int(client.url.rpartition(":")[2])
-    with pytest.raises(ConfigurationError, match=f"no gateway at 127.0.0.1:{port} .*choose another port"):
+    with pytest.raises(ConfigurationError, match=f"cannot listen on 127.0.0.1:{port} .*choose another port"):
         await Gateway(client.store, port=port).start()
 
 

@@ -123,7 +123,7 @@ async def test_an_event_whose_sender_dies_is_lost_and_leaves_nothing(tmp_path: P
 async def test_an_answer_whose_sender_dies_is_an_error(tmp_path: Path) -> None:
     async with hall(tmp_path, "answer") as they:
         assert await they.said() == "done"
-        with pytest.raises(ContentNotFound, match="nobody who is there has"):
+        with pytest.raises(ContentNotFound, match="no reachable node has"):
             await they.node.request(Int64Value(), BytesValue, to="source")
         assert they.left() == []
 
@@ -135,7 +135,7 @@ async def test_a_part_of_an_answer_whose_sender_dies_is_an_error(tmp_path: Path)
         async with they.node.stream(StringValue(), BytesValue, to="source") as answer:
             parts = aiter(answer)
             assert (await anext(parts)).value == b"first"
-            with pytest.raises(ContentNotFound, match="nobody who is there has"):
+            with pytest.raises(ContentNotFound, match="no reachable node has"):
                 await anext(parts)
         assert they.left() == []
 

@@ -178,7 +178,7 @@ async def test_expired_content_is_given_to_nobody(tmp_path: Path) -> None:
             )
             for end, data in ((1, LARGE), (2**62, LARGE[1:]))
         ]
-        with pytest.raises(ContentNotFound, match="nobody who is there has"):
+        with pytest.raises(ContentNotFound, match="no reachable node has"):
             await two.content.fetch(str(cids[0]))
         assert await two.content.fetch(str(cids[1])) == str(cids[1])
 
@@ -229,7 +229,7 @@ async def test_content_that_is_gone_ends_a_request_and_loses_an_event(tmp_path: 
             store.drop(tree)
 
         store.finish = finish_and_drop  # type: ignore[method-assign]
-        with pytest.raises(HandlerFailed, match="nobody who is there has"):
+        with pytest.raises(HandlerFailed, match="no reachable node has"):
             await node.request(BytesValue(value=LARGE), Int64Value, to="librarian")
         await node.publish(BytesValue(value=LARGE))
         await node.publish(BytesValue(value=b"after"))

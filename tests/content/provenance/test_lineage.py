@@ -94,7 +94,7 @@ def test_statements_about_another_artifact_are_passed_over() -> None:
 
 def test_artifacts_made_from_each_other_are_shown_once() -> None:
     a, b = claim("a", "b", "a"), claim("b", "a")
-    there = " (goes on at its other line)"
+    there = " (continued on another line)"
     assert drawn(sources(art("a"), known(a, b))) == [
         "a trainer on n1",
         "├─ b trainer on n1",

@@ -79,7 +79,7 @@ def test_the_largest_statement_fits_into_its_envelope() -> None:
     inputs = tuple(art(str(number)) for number in range(MAX_INPUTS))
     largest = origin("model", made_from=inputs, program="\U0001f600" * MAX_PROGRAM, enrolment=bytes(4096))
     assert len(stated(largest, NodeKey(KeyPair(b"1" * 32)))) <= MAX_ENVELOPE
-    with pytest.raises(ContentInvalid, match=r"1,001 inputs.*add a folder"):
+    with pytest.raises(ContentInvalid, match=r"1,001 inputs.*Add a folder"):
         encode_statement(origin("model", made_from=(*inputs, art("one more"))))
 
 
@@ -119,7 +119,7 @@ LONG = f"agentbus:{'x' * 100_000}/n1"
         (changed(lambda told: told["predicate"]["runDetails"]["metadata"].update(finishedOn="now")), "time 'now'"),
         (
             changed(lambda told: told["predicate"]["runDetails"]["metadata"].update(finishedOn="2027-01-15T08:00:00")),
-            "none in UTC",
+            "not a valid time in UTC",
         ),
     ],
 )

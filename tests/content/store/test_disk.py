@@ -83,7 +83,7 @@ def test_failed_sync_fails_those_who_wait(tmp_path: Path, monkeypatch: pytest.Mo
         raise OSError(5, "Input/output error")
 
     monkeypatch.setattr(segments, "sync", sync)
-    with pytest.raises(ContentFailed, match="check the disk"):
+    with pytest.raises(ContentFailed, match="Check the disk"):
         add(store, "b")
     monkeypatch.setattr(segments, "sync", really)
     add(store, "b")
@@ -104,7 +104,7 @@ def test_a_sync_that_failed_before_the_commit_fails_it(tmp_path: Path, monkeypat
     monkeypatch.setattr(segments, "sync", sync)
     store.sync()
     monkeypatch.setattr(segments, "sync", really)  # the system tells of it once
-    with pytest.raises(ContentFailed, match="check the disk"):
+    with pytest.raises(ContentFailed, match="Check the disk"):
         store.commit()
     store.close()
 

@@ -60,7 +60,7 @@ async def test_fetch_of_what_nobody_has_says_so(url: str, tmp_path: Path) -> Non
     async with peer(url, "a", tmp_path) as holder, peer(url, "b", tmp_path) as asker:
         root = holder.add(b"secret")
         holder.refused.add("b")
-        with pytest.raises(ContentNotFound, match="nobody who is there has"):
+        with pytest.raises(ContentNotFound, match="no reachable node has"):
             await asker.exchange.fetch(root, port=asker.port).done()
 
 

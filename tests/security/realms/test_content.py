@@ -40,7 +40,7 @@ async def read(node: Node, cid: str) -> bytes:
 async def refused(*nodes: Node, cid: str) -> None:
     """All are told what they would be told if nobody had it."""
     found = await asyncio.gather(*(read(node, cid) for node in nodes), return_exceptions=True)
-    assert [(type(each), "nobody who is there has" in str(each)) for each in found] == [(ContentNotFound, True)] * len(
+    assert [(type(each), "no reachable node has" in str(each)) for each in found] == [(ContentNotFound, True)] * len(
         nodes
     )
     assert all("any more" not in str(each) for each in found), "a holder has told that it has it"
@@ -120,7 +120,7 @@ async def test_readers_that_are_none_are_refused(member: Members, readers: list[
     async with member("owner") as owner:
         with pytest.raises(ConfigurationError, match=why):
             await owner.content.put(b"", readers=readers)
-        with pytest.raises(ConfigurationError, match="or for anybody"):
+        with pytest.raises(ConfigurationError, match="cannot be combined with public"):
             await owner.content.put(b"", readers=["anna"], public=True)
 
 
