@@ -137,6 +137,10 @@ class Bus(FrameSender):
         """The watcher that `watch` has set."""
         return self.reading.watcher
 
+    @watcher.setter
+    def watcher(self, watcher: Watcher | None) -> None:
+        self.reading.watcher = watcher
+
     def inbox_of(self, node: str, epoch: int) -> str:
         """Return the subject on which one run of a node receives replies."""
         return f"{self.subjects.realm}.in.{node}.{epoch:x}"
@@ -154,7 +158,7 @@ class Bus(FrameSender):
 
     def watch(self, watcher: Watcher | None) -> None:
         """Set or remove the watcher, which decides whose messages are accepted and is notified of violations."""
-        self.reading.watcher = watcher
+        self.watcher = watcher
         if self.guard is not None:
             self.guard.watcher = watcher
 

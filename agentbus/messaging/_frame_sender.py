@@ -96,7 +96,7 @@ class FrameSender:
             self.deadlines,
             connected=lambda: self.transport.connected,
             age_us=lambda frame: self.clock_us() - frame.time_us,
-            resend=self._resend,
+            resend=self.send_again,
             lost=self._count_lost,
         )
 
@@ -225,7 +225,7 @@ class FrameSender:
         if (calls or frame.answers or self._sealed_takers) and not known:
             self.causes.sent(subject, frame)
 
-    def _resend(self, subject: str, frame: Frame, nobody: Callable[[], None], known: bool) -> None:
+    def send_again(self, subject: str, frame: Frame, nobody: Callable[[], None], known: bool) -> None:
         """Send a buffered frame of replies under new numbers. `known` means that the cause history has the frame."""
         frame.sequence = self.take_numbers(len(frame.payloads))
         self._send(subject, frame, (), nobody, known=known)

@@ -223,7 +223,7 @@ def test_a_lost_part_is_reported(after_s: float) -> None:
             sim.partition(["host"], ["user"])
             await sim.sleep(0.2)
             sim.heal()
-            with pytest.raises(DeadlineExceeded, match=r"part 2 is missing.*ask again"):
+            with pytest.raises(DeadlineExceeded, match=r"part 2 is missing.*Send the request again"):
                 await anext(answer)
         assert sim.now() < 2.0
 
