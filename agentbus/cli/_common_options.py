@@ -110,7 +110,8 @@ def duration(text: str, most_s: float = inf) -> float:
     if not 0.0 < value <= most_s or value == inf:
         limit = "" if most_s == inf else ", a day at most"
         raise ArgumentTypeError(
-            f"{text!r} is no time above 0{limit}: write seconds, as 30, or a unit, as 500ms, 30s, 5m or 1h"
+            f"{text!r} is not a time above 0{limit}. Write seconds, such as 30, or add a unit, such as "
+            "500ms, 30s, 5m or 1h"
         )
     return value
 
@@ -124,7 +125,9 @@ def whole_seconds(text: str) -> int:
     """Parse a validity period, which must be a whole number of seconds."""
     value = round(duration(text), 6)
     if not value.is_integer():
-        raise ArgumentTypeError(f"{text!r} is no whole number of seconds: write 3600, or a unit, as 30s, 5m, 1h or 7d")
+        raise ArgumentTypeError(
+            f"{text!r} is not a whole number of seconds. Write 3600, or add a unit, such as 30s, 5m, 1h or 7d"
+        )
     return int(value)
 
 
@@ -138,7 +141,7 @@ def count(text: str) -> int:
 def port(text: str) -> int:
     """Parse a port number. 0 stands for any free port."""
     if not (text.isdecimal() and text.isascii() and len(text) < 6 and int(text) < 1 << 16):
-        raise ArgumentTypeError(f"{text!r} is not a port: 1 to 65535, or 0 for any free one")
+        raise ArgumentTypeError(f"{text!r} is not a port. Use 1 to 65535, or 0 for any free port")
     return int(text)
 
 
@@ -147,7 +150,7 @@ def read_json(text: str, example: str = """'{"room": "hall"}'""") -> Any:
     try:
         return json.loads(text)
     except ValueError as error:
-        raise UsageError(f"not JSON: {error}: in a shell, write it between single quotes, {example}") from None
+        raise UsageError(f"not JSON: {error}. In a shell, write it between single quotes, as in {example}") from None
     except RecursionError:
         raise UsageError("the JSON is nested too deeply to be read") from None
 

@@ -104,12 +104,12 @@ class CommandConnection:
         with self._asked(subject, body, headers) as inbox:
             answer = await inbox.next(idle_s)
             if answer is None:
-                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s: ask for more with --timeout")
+                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s. Wait longer with --timeout")
             reply, told = answer
             if told.get("Status") == "401" and not reply:
                 raise Unauthorized(told.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
             if told.get("Status") == "503" and not reply:
-                raise NoResponders(f"nobody listens on {subject!r}: is the agent running, in this realm?")
+                raise NoResponders(f"nobody listens on {subject!r}. Check that the agent is running in this realm")
             while answer is not None:
                 yield answer
                 answer = await inbox.next(idle_s)
@@ -132,7 +132,7 @@ class CommandConnection:
         answers = await self._gather(subject, body, timeout_s, census)
         for _, headers in answers:
             if isinstance(headers, Denial):
-                raise Unauthorized(f"{headers.get('Nats-Service-Error', subject)}; that of an operator does")
+                raise Unauthorized(f"{headers.get('Nats-Service-Error', subject)}. Use an operator's identity")
         return [body for body, headers in answers if "Status" not in headers]
 
     async def _gather(
@@ -170,7 +170,7 @@ class CommandConnection:
 def unfinished(idle_s: float) -> DeadlineExceeded:
     """Return the error for a streaming reply that started and then stalled for `idle_s` seconds."""
     return DeadlineExceeded(
-        f"the answer has not ended, and nothing more came for {idle_s:g} s: ask for more with --timeout"
+        f"the answer has not ended, and nothing more came for {idle_s:g} s. Wait longer with --timeout"
     )
 
 

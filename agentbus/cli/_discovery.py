@@ -250,7 +250,7 @@ def gaps(censuses: Iterable[Census], realm: str | None) -> list[str]:
             if realm in (None, roll.realm) and roll.missing > (worst[key].missing if key in worst else 0):
                 worst[key] = roll
     return [
-        f"node {roll.node!r}: {roll.missing} of {roll.agents} agents are missing, or their counts: they did not answer "
-        "in time; ask for more with --timeout"
+        f"node {roll.node!r}: {roll.missing} of {roll.agents} agents are missing or have no counts, because "
+        "they did not answer in time. Wait longer with --timeout"
         for roll in worst.values()
     ]

@@ -32,7 +32,7 @@ def not_installed(error: ModuleNotFoundError) -> ConfigurationError | None:
     if package not in EXTRAS:
         return None
     install = f"pip install 'agentbus-network[{EXTRAS[package]}]'"
-    return ConfigurationError(f"{package} is not installed: {install} brings it")
+    return ConfigurationError(f"{package} is not installed. Run {install}")
 
 
 def report(error: AgentBusError, *, as_json: bool) -> None:

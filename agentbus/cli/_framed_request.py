@@ -92,7 +92,7 @@ async def parts_of(
         port.ask(route, request, call, LONGEST_S, "")
         return [call]
 
-    late = DeadlineExceeded(f"no answer {where} within {timeout_s:g} s: ask for more with --timeout")
+    late = DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")
     async with Answer(port, reply, lambda: None, ask) as answer:
         while (part := await _next(answer, timeout_s, late)) is not None:
             yield part

@@ -35,7 +35,7 @@ def import_here(name: str) -> ModuleType:
     if name != (dotted := module_of(name)):
         raise AgentNotFound(f"{name!r} is a file: write the module's name, {dotted!r}")
     if not name or not all(part.isidentifier() for part in name.split(".")):
-        raise AgentNotFound(f"{name!r} is not a module's name: write it with dots, as 'examples.climate'")
+        raise AgentNotFound(f"{name!r} is not a module's name. Write it with dots, as in 'examples.climate'")
     look_here_too()
     try:
         return importlib.import_module(name)
@@ -44,7 +44,7 @@ def import_here(name: str) -> ModuleType:
             raise
         if error.name and (name == error.name or name.startswith(f"{error.name}.")):
             raise AgentNotFound(
-                f"no module {error.name!r}: it is neither installed nor in this folder; is the name right?"
+                f"no module {error.name!r}: it is neither installed nor in this folder. Check the name"
             ) from error
         raise AgentNotFound(f"module {name!r} needs a module {error.name!r} that is not installed") from error
     except (Exception, SystemExit) as error:

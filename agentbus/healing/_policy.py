@@ -37,9 +37,9 @@ def on_fault(*kinds: str) -> Callable[[Rule[P]], Rule[P]]:
     """
     for kind in cast("tuple[object, ...]", kinds):
         if not isinstance(kind, str) or not kind.strip():
-            raise DefinitionError(f"@on_fault({kind!r}): not a kind of fault: write @on_fault('lying'), say")
+            raise DefinitionError(f"@on_fault({kind!r}): not a kind of fault. Write, for example, @on_fault('lying')")
     if not kinds:
-        raise DefinitionError("@on_fault() names no kind of fault: write @on_fault('lying'), say")
+        raise DefinitionError("@on_fault() names no kind of fault. Write, for example, @on_fault('lying')")
 
     def mark(function: Rule[P]) -> Rule[P]:
         _check_rule(function)
@@ -55,7 +55,9 @@ def _check_rule(function: Any) -> None:
     if not inspect.isfunction(function):
         raise DefinitionError(f"@on_fault at {name}: not a function: {write}")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        raise DefinitionError(f"@on_fault at {name}: a rule only decides, the effector acts: leave async out; {write}")
+        raise DefinitionError(
+            f"@on_fault at {name}: a rule must not be async, because only the effector does I/O; {write}"
+        )
     try:
         inspect.signature(function).bind(None, None, None)
     except TypeError:
@@ -93,13 +95,15 @@ class Policy:
         planned = getattr(self, name)(fault, known)
         rule = f"{type(self).__name__}.{name}"
         if isinstance(planned, str) or not isinstance(planned, Iterable):
-            raise DefinitionError(f"{rule} returned {planned!r}: return a list of actions, [Quarantine()] say")
+            raise DefinitionError(f"{rule} returned {planned!r}: return a list of actions, such as [Quarantine()]")
         actions = list(cast("Iterable[object]", planned))
         if len(actions) > MAX_ACTIONS:
-            raise DefinitionError(f"{rule} returned {len(actions)} actions: {MAX_ACTIONS} at most")
+            raise DefinitionError(f"{rule} returned {len(actions)} actions, but {MAX_ACTIONS} at most are allowed")
         for action in actions:
             if not isinstance(action, Action):
-                raise DefinitionError(f"{rule} returned {action!r} among its actions: return Quarantine(), say")
+                raise DefinitionError(
+                    f"{rule} returned {action!r} among its actions. Return only actions, such as Quarantine()"
+                )
         return [(rule, action) for action in cast("list[Action]", actions)]
 
     # -- the default rules -----------------------------------------------------------------------------------------

@@ -209,7 +209,7 @@ class Healer(Agent):
     @on(Fault, topic="{node}")
     async def _hear_fault(self, fault: Fault, ctx: Context) -> None:
         if ctx.sender_epoch != ctx.epoch:
-            ctx.log.warning("a fault told by another node was not believed", sender=ctx.sender, kind=fault.kind)
+            ctx.log.warning("ignored a fault that was reported by another node", sender=ctx.sender, kind=fault.kind)
             return
         await self._look(ctx)
         trouble = from_fault(fault)
@@ -312,7 +312,7 @@ class Healer(Agent):
     def _start(self, perform: Perform, ctx: Context) -> None:
         name = f"healing: {perform.action.name} {perform.trouble.life}"
         if len(self._tasks) >= MAX_EFFECTS:  # The action will be retried.
-            ctx.log.warning("too much is being healed at once", dropped=name)
+            ctx.log.warning("too many healing actions are running", dropped=name)
             return
         task = asyncio.get_running_loop().create_task(self._perform(perform, ctx), name=name)
         self._tasks.add(task)
@@ -354,10 +354,10 @@ class Healer(Agent):
                 await ctx.publish(action, topic=ctx.node, durable=True, timeout_s=STORE_S)
             except PayloadTooLarge:
                 self._journal.stored(action)
-                ctx.log.warning("a step of healing is too large to be stored", fault=action.fault[:100])
+                ctx.log.warning("a healing log entry is too large to be stored", fault=action.fault[:100])
             except AgentBusError as error:
                 self._journal.failed(ctx.now())
-                ctx.log.debug("the log of healing is not stored yet", waiting=len(self._journal), error=str(error))
+                ctx.log.debug("the healing log cannot be stored yet", waiting=len(self._journal), error=str(error))
             else:
                 self._journal.stored(action)
 

@@ -187,7 +187,11 @@ def judge(signs: LoadSymptoms) -> Limit:
         return Limit("agents", f"{MORE} ({told})")
     if signs.held_up:
         own = one.processor >= FULL
-        remedy = "start the command several times, each with a part of the rate" if own else "free its machine of work"
+        remedy = (
+            "start the command several times, each with a part of the rate"
+            if own
+            else "reduce the other load on its machine"
+        )
         sent_all = signs.scheduled and signs.sent >= KEPT * signs.due
         what = "sent late, which is much of the latency" if sent_all else "was the limit"
         return Limit("generator", f"The generator {what}: {remedy}. ({told})")
@@ -202,7 +206,7 @@ def judge(signs: LoadSymptoms) -> Limit:
             return Limit("nothing", f"{text}. If they became more each second, the agents were the limit. ({told})")
         if behind(signs.due, signs.sent, [one]):
             text = "All was sent, but some of it late, which counts in the latencies since it was due"
-            return Limit("nothing", f"{text}: free the generator's machine of work. ({told})")
+            return Limit("nothing", f"{text}: reduce the other load on the generator's machine. ({told})")
         whose = "agents" if signs.events is None else "broker"
         return Limit("nothing", f"The schedule was kept: the latencies are those of the {whose}. ({told})")
     if signs.broker_s >= CAUSE * signs.latency_s and not refused and not signs.dropped:

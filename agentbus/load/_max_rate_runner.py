@@ -39,7 +39,7 @@ GONE = LINK | {"NoResponders"}
 BUSY = REFUSALS | GONE
 """The errors that mean that the agents have not recovered yet."""
 AWAY = "the agents or the broker are gone"
-SWAMPED = "the agents still work at the events of the last test (begin with a lower --rate when they are done)"
+SWAMPED = "the agents are still processing the events of the last test (wait for them, and start with a lower --rate)"
 QUICK = 3
 """The number of consecutive fast replies that show that the backlog is empty."""
 

@@ -61,5 +61,7 @@ def read_rate(text: str) -> tuple[float, float] | None:
     found = [_RATE.fullmatch(each.strip().casefold()) for each in text.split("..")]
     values = [float(each[1]) * (1000 if each[2] else 1) for each in found if each is not None]
     if len(values) != len(found) or len(values) > 2 or not max(values) or min(values) < 0:
-        raise ValueError(f"{text!r} is no rate: write messages a second, as 500, a ramp, as 100..5000, or max")
+        raise ValueError(
+            f"{text!r} is not a rate. Write messages per second such as 500, a ramp such as 100..5000, or max"
+        )
     return values[0], values[-1]

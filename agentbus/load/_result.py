@@ -62,7 +62,7 @@ class LoadResult:
             if target.gone:
                 why = f"no statistics of {'; '.join(target.gone)}"
             elif target.swamped:
-                why = "the agents were still at work when the test waited no more"
+                why = "the agents were still working when the test stopped waiting"
             found[NOT_HANDLED] = target.unhandled, why
         return dict(sorted(found.items(), key=lambda item: -item[1][0]))
 
@@ -127,7 +127,7 @@ class LoadResult:
         return {name: (answered.get(names[name], 0), failed.get(names[name], 0)) for name in sorted(names)}
 
     def _name(self, node: int | str) -> str:
-        return node if isinstance(node, str) else self.names.get(node, f"a node that began with {node:x}")
+        return node if isinstance(node, str) else self.names.get(node, f"the node with epoch {node:x}")
 
     def document(self) -> dict[str, Any]:
         """Return all results for JSON output."""

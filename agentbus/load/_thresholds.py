@@ -76,14 +76,16 @@ class Condition:
             return f"errors are {value:.2%}"
         if self.measure == "rate":
             return f"rate is {value:,.1f}/s"
-        return f"{self.measure} is " + ("that of a message that failed" if value == inf else f"{value * 1e3:,.1f} ms")
+        return f"{self.measure} is " + (
+            "unbounded, because messages failed" if value == inf else f"{value * 1e3:,.1f} ms"
+        )
 
 
 def read_condition(text: str) -> Condition:
     """Parse a failure condition. Raises `ValueError` with examples."""
     found = _FORM.fullmatch(text.strip().replace("==", "="))
     if found is None or found[2] == "=":
-        raise ValueError(f"{text!r} is no condition: write {WRITE}, between quotes")
+        raise ValueError(f"{text!r} is not a condition. Write {WRITE}, between quotes")
     return Condition(found[1], found[2], _value(text, found[1], found[3], found[4]), text.strip())
 
 
@@ -91,7 +93,7 @@ def read_limit(text: str) -> Condition:
     """Parse the latency limit of a search. Raises `ValueError` with an example."""
     found = _FORM.fullmatch(text.strip().replace("==", "="))
     if found is None or found[1] in ("errors", "rate") or found[2] in (">", ">="):
-        raise ValueError(f"{text!r} is no limit: write the latency that a percentile may have, as p99=50ms")
+        raise ValueError(f"{text!r} is not a limit. Write a percentile and its allowed latency, such as p99=50ms")
     return Condition(found[1], "<=", _value(text, found[1], found[3], found[4]), text.strip())
 
 

@@ -63,14 +63,15 @@ def test_a_whole_log(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     told = json.loads(out)
     assert (status, told["ok"], told["size"], told["signatures_verified"]) == (0, True, 300, True)
     assert (told["agreed"], told["witnessed"]) == (200, 0), "nobody has looked whether witnesses signed it"
-    assert "whose it is was not verified" in audit(capsys, "verify", folder, "--key", LOG_KEY)[1]
+    assert "its signer was not verified" in audit(capsys, "verify", folder, "--key", LOG_KEY)[1]
     status, out, _ = audit(capsys, "verify", folder)
     assert (status, "signatures were not verified" in out) == (0, True)
 
 
 def test_what_no_witness_has_confirmed_is_said(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert (
-        "no witness has confirmed that it was not written anew" in audit(capsys, "verify", folder, "--key", LOG_KEY)[1]
+        "no witness has confirmed that the log was not rewritten"
+        in audit(capsys, "verify", folder, "--key", LOG_KEY)[1]
     )
     short = folder.parent / "short"
     write(short, records(200))
@@ -183,7 +184,7 @@ def test_an_altered_record_is_not_shown(folder: Path, capsys: pytest.CaptureFixt
     for words in (["show", folder, "-n", "300"], ["tail", folder, "-n", "300"]):
         status, out, err = audit(capsys, *words)
         assert (status, len(out.splitlines())) == (1, 1 + 299)
-        assert "is not shown: it is not as it was logged" in err
+        assert "is not shown, because it was altered after it was logged" in err
         assert f"agentbus audit verify {folder}" in err
 
 
@@ -198,7 +199,7 @@ def test_what_is_no_record_is_passed_over(tmp_path: Path, capsys: pytest.Capture
     ("words", "status", "said"),
     [
         (["verify", "nowhere"], 2, "no folder"),
-        (["prove", "{log}"], 2, "prove which record"),
+        (["prove", "{log}"], 2, "prove needs the number of a record"),
         (["prove", "{log}", "300"], 1, "no record 300"),
         (["prove", "{log}", "-1"], 2, ""),
         (["tail", "{log}", "1"], 2, "takes no INDEX"),

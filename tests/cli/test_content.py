@@ -111,7 +111,7 @@ async def test_gc_removes_what_is_not_pinned(shell: Shell) -> None:
     assert [tree["cid"] for tree in (await shell.run("ls", "--json")).objects] == [photos]
     again = await shell.run("unpin", big)
     assert again.status == 1
-    assert "is not in this store by itself: `agentbus content ls`" in again.err
+    assert "is not in this store by itself. Run `agentbus content ls`" in again.err
 
 
 async def test_a_part_of_a_folder_is_pinned_by_itself(shell: Shell) -> None:
@@ -127,12 +127,12 @@ async def test_a_part_of_a_folder_is_pinned_by_itself(shell: Shell) -> None:
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
-        (["add", "nope"], 1, "there is no 'nope': name a file or folder that is there"),
-        (["add", "photos", "--readers", "bert"], 2, "--readers is for realms with identities"),
+        (["add", "nope"], 1, "there is no 'nope'. Give the path of an existing file or folder"),
+        (["add", "photos", "--readers", "bert"], 2, "--readers needs a realm with identities"),
         (["add", "photos", "--made-from", "hello"], 1, "'hello' is not an IPFS address. Copy the whole address"),
         (["add", "photos", "--made-from", f"{ABSENT}/sub"], 1, "Name the input by its own address"),
-        (["add", "photos", "--group", "finance"], 2, "--keeper KEY, the public key of its keeper"),
-        (["add", "photos", "--wait", "5"], 2, "say with --replicas how many"),
+        (["add", "photos", "--group", "finance"], 2, "public key as --keeper KEY"),
+        (["add", "photos", "--wait", "5"], 2, "Set their number with --replicas"),
         (["get", "hello"], 1, "'hello' is not an IPFS address. Copy the whole address"),
         (["pin", f"{ABSENT}/sub"], 1, f"Give only the address, {ABSENT}"),
         (["import", "photos"], 1, "can't use 'photos': Is a directory"),

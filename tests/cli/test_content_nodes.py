@@ -38,7 +38,7 @@ async def test_content_is_fetched_from_another_node(server: NatsServer, realm: s
         await bert.told("pin", cid, *where)
         absent = await bert.run("get", ABSENT, *where)
     assert absent.status == 1
-    assert f"a node of theirs runs in realm '{realm}'" in absent.err
+    assert f"it runs a node in realm '{realm}'" in absent.err
     assert await bert.told("get", cid, "-o", "copy") == "copy"  # from the store, without a broker
     assert (bert.folder / "copy" / "big").read_bytes() == (folder / "big").read_bytes()
 

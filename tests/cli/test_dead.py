@@ -62,7 +62,7 @@ async def test_letters_are_shown_given_back_and_dropped(server: NatsServer, real
     ("words", "told"),
     [
         (("ls", "3"), "agentbus dead show 3"),
-        (("show",), "show which letter?"),
+        (("show",), "show needs the number of one dead letter"),
         (("retry",), "agentbus dead retry --all"),
         (("drop", "1", "--all"), "agentbus dead drop --all"),
         (("ls", "--all"), "--all goes with retry and drop"),

@@ -101,7 +101,7 @@ async def test_several_columns_are_scored_together(name: str) -> None:
         ("time,value\n1,2\n", "line 1: no column 'timestamp'; there are time, value"),
         ("timestamp,reading\n1,2\n", "line 1: no column 'value'; there are timestamp, reading"),
         ("timestamp,value\n1,2\n2,high\n", "line 3: 'value' is 'high', not a number"),
-        ("timestamp,value\n1,2\n2,#DIV/0!\n", "line 3: 'value' is '#DIV/0!', an error of the spreadsheet: mend its"),
+        ("timestamp,value\n1,2\n2,#DIV/0!\n", "line 3: 'value' is '#DIV/0!', an error of the spreadsheet. Fix its"),
         ("timestamp,value\n1,2\n\n2,3,4\n", "line 4: 3 values, but the header names 2 columns"),
         ("timestamp,value\n1,\n2,n/a\n", "column 'value' has no number"),
         ("timestamp,value,value\n1,2,3\n", "2 columns are called 'value': name them by their places, from 1"),
@@ -127,7 +127,7 @@ def test_wrong_words_are_told(readings: Path, tmp_path: Path, capsys: pytest.Cap
     for words, told in (
         ((str(tmp_path / "none.csv"),), "No such file"),
         ((str(readings), "--detector", "bset"), "no detector is called 'bset'; there are default, best"),
-        ((str(readings), "--columns", "value,,"), "name columns with values"),
+        ((str(readings), "--columns", "value,,"), "list the value columns"),
         ((str(readings), "--out", str(readings)), "is the file that is read"),
         ((str(readings), "--out", str(tmp_path / "no" / "where.csv")), "No such file"),
     ):

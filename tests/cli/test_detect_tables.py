@@ -133,7 +133,7 @@ async def test_standard_input_refuses_a_date_with_two_meanings_at_once() -> None
         process.stdin.write(b"timestamp,value\n03/07/2014,2.5\n")
         await process.stdin.drain()  # it stays open
         told = await line(process.stderr)
-        assert "say --dates day-first, or month-first" in told
+        assert "Give --dates day-first or --dates month-first" in told
         assert await process.wait() == 1
     ended = await agentbus("detect", "-", "--dates", "day-first", stdin="timestamp,value\n03/07/2014,2.5\n")
     assert ended.out == "timestamp,value,score\n2014-07-03 00:00:00,2.5,0.0\n"

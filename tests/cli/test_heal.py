@@ -68,7 +68,7 @@ async def test_a_dry_run_says_what_would_be_done_and_changes_nothing(server: Nat
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (("dry-run",), "whose fault"),
+        (("dry-run",), "needs the faulty agent or node"),
         (("dry-run", "--agent", "w", "--follow"), "--follow goes with log"),
         (("log", "--fault", LYING), "go with dry-run"),
     ],

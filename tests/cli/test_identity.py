@@ -222,14 +222,14 @@ def test_rotating_changes_the_key_that_issues(realm: str, tmp_path: Path, capsys
 @pytest.mark.parametrize(
     ("words", "status", "why"),
     [
-        (["identity", "enroll", "x", "--node", "n"], 2, "by hand with --realm-dir, or over the bus"),
+        (["identity", "enroll", "x", "--node", "n"], 2, "either --realm-dir to enroll locally, or --joiner"),
         (["identity", "enroll", "x", "--node", "n", "--joiner", "y"], 1, "can't read y"),
         (["identity", "enroll", "x", "--node", "n", "--realm-dir", "nowhere"], 1, "agentbus realm init makes a realm"),
         (["identity", "show", "nowhere"], 1, "agentbus identity new makes one"),
         (["identity", "rotate", "nowhere"], 1, "agentbus identity enroll makes one"),
         (["ps", "--identity", "nowhere"], 1, "agentbus identity enroll makes one"),
         (["realm", "push", "nowhere"], 1, "agentbus realm init makes a realm"),
-        (["server", "--secure", "--show-credentials"], 2, "knows no password"),
+        (["server", "--secure", "--show-credentials"], 2, "uses no password"),
     ],
 )
 def test_what_is_missing(words: list[str], status: int, why: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -304,8 +304,8 @@ def test_a_token_is_a_file_and_its_secret_is_shown_nowhere(
     joiner = str(Path(realm) / "joiner.id")
     enroll = ["identity", "enroll", str(tmp_path / "id"), "--joiner", joiner]
     assert "holds no token" in failure(capsys, *enroll, "--token", str(path))
-    assert "say what is asked for" in failure(capsys, *enroll, "--token", str(path), "--node", "x", status=2)
-    assert "say what is asked for" in failure(capsys, *enroll, status=2)
+    assert "give exactly one of --node" in failure(capsys, *enroll, "--token", str(path), "--node", "x", status=2)
+    assert "give exactly one of --node" in failure(capsys, *enroll, status=2)
 
 
 def test_a_member_vouches_for_what_was_signed_and_not_for_itself(
@@ -329,7 +329,7 @@ def test_a_member_vouches_for_what_was_signed_and_not_for_itself(
     itself = str(tmp_path / "itself.id")
     assert main(["identity", "enroll", itself, "--realm-dir", realm, "--node", "hall", "--key", key]) == 0
     capsys.readouterr()
-    assert "nobody vouches for itself" in failure(capsys, "identity", "vouch", itself, request, word, status=2)
+    assert "cannot vouch for itself" in failure(capsys, "identity", "vouch", itself, request, word, status=2)
     text = Path(request).read_text()
     shown = json.loads(text)
     for damage in ({"signature": shown["signature"][::-1]}, {"application": "AAAA"}, {"application": 1}):
@@ -360,8 +360,8 @@ def test_what_people_read_in_an_application_is_not_what_is_vouched_for(
     [
         (["identity", "enroll", "x", "--realm-dir", "REALM", "--token", "t"], "--token"),
         (["identity", "enroll", "x", "--realm-dir", "REALM", "--node", "x", "--join-key", "k"], "--join-key"),
-        (["identity", "enroll", "x", "--joiner", "j", "--token", "t", "--role", "operator"], "leave --role"),
-        (["identity", "enroll", "x", "--joiner", "j", "--request", "r", "--agent", "a"], "leave --role"),
+        (["identity", "enroll", "x", "--joiner", "j", "--token", "t", "--role", "operator"], "cannot be combined"),
+        (["identity", "enroll", "x", "--joiner", "j", "--request", "r", "--agent", "a"], "cannot be combined"),
     ],
 )
 def test_words_that_would_count_for_nothing(
@@ -401,7 +401,7 @@ def test_who_can_vouch_for_nobody_is_told(realm: str, tmp_path: Path, capsys: py
     assert main(["identity", "new", key]) == 0
     assert main(["identity", "request", asked, "--key", key, "--joiner", joiner, "--node", "new"]) == 0
     capsys.readouterr()
-    assert "vouches for nobody" in failure(capsys, "identity", "vouch", joiner, asked, str(tmp_path / "v"), status=2)
+    assert "cannot vouch" in failure(capsys, "identity", "vouch", joiner, asked, str(tmp_path / "v"), status=2)
 
 
 def test_a_value_stands_apart_from_its_name(realm: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -426,5 +426,5 @@ def test_a_revocation_counts_though_no_server_is_there(
     assert main(["identity", "enroll", str(tmp_path / "hall.id"), "--realm-dir", realm, "--node", "hall"]) == 0
     without_server(realm)
     assert main(["identity", "revoke", "hall", "--realm-dir", realm]) == 0
-    assert "it is saved, and counts from their next start" in capsys.readouterr().err
+    assert "The change is saved, and takes effect when the servers next start" in capsys.readouterr().err
     assert RealmFolder(realm).state.revoked

@@ -245,29 +245,41 @@ async def test_a_wrong_file_is_refused_with_the_line(
     [
         (("nobody", "Reading"), 1, "error: NoResponders: no agent 'nobody' in realm"),
         (("nobody", "Reading", *TYPES), 1, "error: NoResponders: no"),
-        (("ear", "TargetRequest"), 1, "answers nothing. Events are heard of examples.climate.v1.Reading\n"),
-        (("ear", "Readings"), 1, "Events are heard of examples.climate.v1.Reading: did you mean 'Reading'?"),
+        (("ear", "TargetRequest"), 1, "answers nothing. There are subscribers for examples.climate.v1.Reading\n"),
+        (("ear", "Readings"), 1, "There are subscribers for examples.climate.v1.Reading: did you mean 'Reading'?"),
         (("ear", "Reading", "--pattern", "durable"), 1, "hears no durable events of type 'Reading'. Events are heard"),
         (("speller", "Reading", "--pattern", "request"), 2, "answers 'Reading' in parts: write --pattern parts"),
-        (("ear", "Reading", "--topic", "garden"), 2, "nobody hears it; the topics of examples.climate.v1.Reading are"),
-        (("echo", "Reading", "--topic", "a"), 1, "hears no events of type 'Reading'. No events are heard there"),
+        (
+            ("ear", "Reading", "--topic", "garden"),
+            2,
+            "has no subscriber. The topics of examples.climate.v1.Reading are",
+        ),
+        (
+            ("echo", "Reading", "--topic", "a"),
+            1,
+            "subscribes to no events of type 'Reading'. No agent there subscribes to events",
+        ),
         (("echo", "Reading", "--topic", "a", "--pattern", "request"), 2, "--topic is for events: leave it out"),
         (
             ("echo", "Reading", '{"room": "{{number+1}}"}'),
             2,
-            "{{number+1}} is no number of a message: write {{number}}",
+            "{{number+1}} is not a valid placeholder. Write {{number}}",
         ),
-        (("echo", "Reading", '{"room": "{{ number%0 }}"}'), 2, "{{ number%0 }} is no number of a message"),
-        (("echo", "Reading", "--find", "p99=5s", "--rate", "10..20"), 2, "--find begins at one rate: write --rate 10"),
+        (("echo", "Reading", '{"room": "{{ number%0 }}"}'), 2, "{{ number%0 }} is not a valid placeholder"),
+        (
+            ("echo", "Reading", "--find", "p99=5s", "--rate", "10..20"),
+            2,
+            "--find begins at one rate, not a ramp. Write --rate 10",
+        ),
         (("echo", "Reading", '{"rom": "a"}'), 2, 'has no field named "rom"'),
-        (("echo", "Reading", "--rate", "fast"), 2, "write messages a second"),
+        (("echo", "Reading", "--rate", "fast"), 2, "Write messages per second"),
         (("echo", "Reading", "--find", "p99>50ms"), 2, "as p99=50ms"),
         (("echo", "Reading", "--fail-if", "p99=50ms"), 2, "write p99>50ms"),
         (("echo", "Reading", "--plot", "no/such/folder.html"), 2, "there is no such folder"),
-        (("echo", "Reading", "--plot", "tests"), 2, "is a folder: name a file in it, as 'tests/load.html'"),
+        (("echo", "Reading", "--plot", "tests"), 2, "is a folder. Give a file name, such as 'tests/load.html'"),
         (("echo", "Reading", "{}", "--data", "x"), 2, "leave the JSON out"),
         (("echo",), 2, "1 word: write agentbus load AGENT TYPE [JSON]"),
-        (("echo", "Reading", "--url", "memory://"), 2, "memory:// is within one program"),
+        (("echo", "Reading", "--url", "memory://"), 2, "memory:// works only within one process"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else None,
 )
@@ -279,7 +291,9 @@ async def test_what_keeps_a_test_from_its_begin_is_told_at_once(
     assert told in ended.err
 
 
-@pytest.mark.parametrize(("text", "told"), [("5 minutes", "write seconds, as 30, or a unit"), ("25h", "a day at most")])
+@pytest.mark.parametrize(
+    ("text", "told"), [("5 minutes", "Write seconds, such as 30, or add a unit"), ("25h", "a day at most")]
+)
 async def test_a_duration_has_a_unit_that_is_known(server: NatsServer, realm: str, text: str, told: str) -> None:
     ended = await load(server, realm, "echo", "Reading", "--duration", text)
     assert (ended.status, ended.out) == (2, "")
@@ -290,7 +304,7 @@ async def test_other_text_between_braces_is_text(server: NatsServer, realm: str,
     words = ("--rate", "40", "--duration", "0.5", "echo", "Reading")
     ended = await load(server, realm, *words, '{"room": "{{number%1}} {{nummer}}, {{number of guests}}"}')
     assert set(rooms(node, "echo")) == {"0 {{nummer}}, {{number of guests}}"}
-    hint = "is sent as text: the message's number is {{number}}, its remainder {{number%100}}"
+    hint = "is sent as text. For the message's number, write {{number}} or {{number%100}}"
     assert ended.err.startswith(f"{{{{nummer}}}} (and 1 more) {hint}\n")
 
 

@@ -47,4 +47,4 @@ async def test_a_node_that_is_not_there_is_named(server: NatsServer, realm: str)
         ended = await agentbus("members", "--url", server.url, "--realm", realm, "--seen-by", "three")
     assert ended.status == 1
     assert "'three'" in ended.err
-    assert "ask one of one" in ended.err
+    assert "Choose one of one" in ended.err

@@ -98,7 +98,9 @@ def test_protoc_is_looked_for_beside_python_then_on_the_path(tmp_path: Path, mon
     (beside / "protoc").unlink()
     assert protoc.find_protoc() == [str(path / "protoc")]
     (path / "protoc").unlink()
-    with pytest.raises(AgentNotFound, match=r"there is no protoc: pip install 'agentbus-network\[proto\]'"):
+    with pytest.raises(
+        AgentNotFound, match=r"there is no protoc. Install it with pip install 'agentbus-network\[proto\]'"
+    ):
         protoc.find_protoc()
     (tmp_path / "grpc_tools").mkdir()
     monkeypatch.syspath_prepend(str(tmp_path))

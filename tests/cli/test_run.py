@@ -103,9 +103,9 @@ async def test_told_to_stop_while_it_starts_it_stops(house: Path) -> None:
     [
         (["house"], 2, "'house' names no agent: write house:AGENT, as in examples.climate:Thermostat"),
         (["house.py:Thermostat"], 1, "'house.py' is a file: write the module's name, 'house:Thermostat'"),
-        (["hut:Thermostat"], 1, "no module 'hut': it is neither installed nor in this folder; is the name right?"),
+        (["hut:Thermostat"], 1, "no module 'hut': it is neither installed nor in this folder. Check the name"),
         (["house.hut:A"], 1, "no module 'house.hut': it is neither"),
-        (["a-b:C"], 1, "'a-b' is not a module's name: write it with dots"),
+        (["a-b:C"], 1, "'a-b' is not a module's name. Write it with dots"),
         (["house:Heater"], 1, "module 'house' has no 'Heater'; its agents: Doomed, Thermostat, ready"),
         (
             ["house:number"],
@@ -119,7 +119,11 @@ async def test_told_to_stop_while_it_starts_it_stops(house: Path) -> None:
         (["house:Thermostat"], 2, "Thermostat needs target: give --set target=VALUE"),
         (["house:Thermostat", "--set", "target"], 2, "--set target: write KEY=VALUE or NAME.KEY=VALUE"),
         (["house:ready", "--set", "x=1"], 2, "--set x=1: no agent here takes 'x' (thermostat takes target, room)"),
-        (["house:ready", "--set", "thermostat.x=1"], 2, "agent 'thermostat' is made already: name its class instead"),
+        (
+            ["house:ready", "--set", "thermostat.x=1"],
+            2,
+            "agent 'thermostat' is already an instance. Name its class instead",
+        ),
         (["house:Doomed", "--set", "doomed.x=1"], 2, "--set doomed.x=1: Doomed takes none"),
         (["house:ready", "--set", "hut.x=1"], 2, "--set hut.x=1: no agent 'hut' here, but thermostat"),
         (
@@ -158,7 +162,7 @@ async def test_debug_shows_where_it_comes_from(house: Path) -> None:
     ended = await agentbus("run", *MEMORY, "broken:A", "--debug", cwd=house)
     assert ended.status == 1
     assert "Traceback (most recent call last)" in ended.err
-    assert ended.err.endswith("is the name right?\n")
+    assert ended.err.endswith("Check the name\n")
 
 
 async def test_errors_are_json_when_all_is(house: Path) -> None:

@@ -100,7 +100,11 @@ async def test_the_configuration_can_be_seen_alone(tmp_path: Path) -> None:
     [
         (("--port", "65536"), 2, "'65536' is not a port"),
         (("--max-payload", "1"), 1, "error: ConfigurationError: max_payload is 1; it must be 1 KiB to 64 MiB"),
-        (("--sync-interval", "soon"), 2, "write seconds, as 30, or a unit, as 500ms, 30s, 5m or 1h, or always"),
+        (
+            ("--sync-interval", "soon"),
+            2,
+            "Write seconds, such as 30, or add a unit, such as 500ms, 30s, 5m or 1h, or always",
+        ),
         (("--host", ""), 1, "error: ConfigurationError: "),
     ],
 )

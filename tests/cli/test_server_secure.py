@@ -92,7 +92,7 @@ async def test_words_that_a_realm_which_is_there_does_not_follow_are_refused(
     assert made.status == 0
     done = await agentbus("server", "--secure", "--port", "0", "--data", str(tmp_path), *words)
     assert done.status == 2
-    assert f"{tmp_path / 'realm'} was made otherwise" in done.err
+    assert f"{tmp_path / 'realm'} was created with other values" in done.err
     assert words[0] in done.err
 
 

@@ -28,7 +28,9 @@ def test_a_time_has_a_unit_or_is_in_seconds(name: str, action: Action) -> None:
     assert callable(read), name
     before, same = ("5/", "5/60") if name.endswith("--quota") else ("", read("60"))
     assert read(f"{before}60") == read(f"{before}60s") == read(f"{before}1m") == same
-    with pytest.raises(ArgumentTypeError, match="write seconds, as 30, or a unit, as 500ms, 30s, 5m or 1h"):
+    with pytest.raises(
+        ArgumentTypeError, match="Write seconds, such as 30, or add a unit, such as 500ms, 30s, 5m or 1h"
+    ):
         read(f"{before}1 fortnight")
 
 
@@ -47,11 +49,13 @@ def test_plain_numbers_are_read_as_python_does() -> None:
 @pytest.mark.parametrize("text", ["0", "-1", "0ms", "nan", "inf", "1e999", "", "s", "5 m 3 s", "2d"])
 def test_what_is_no_time_to_wait_is_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["ps", f"--timeout={text}"]) == 2
-    assert "is no time above 0, a day at most: write seconds, as 30, or a unit" in capsys.readouterr().err
+    assert "is not a time above 0, a day at most. Write seconds, such as 30, or add a unit" in capsys.readouterr().err
 
 
 def test_a_validity_has_whole_seconds(capsys: pytest.CaptureFixture[str]) -> None:
     words = ["realm", "token", "plant", "token.jwt", "--node", "north"]
     assert parse([*words, "--valid", "2d"])[1].valid == 172800
     assert main([*words, "--valid", "1500ms"]) == 2
-    assert "no whole number of seconds: write 3600, or a unit, as 30s, 5m, 1h or 7d" in capsys.readouterr().err
+    assert (
+        "not a whole number of seconds. Write 3600, or add a unit, such as 30s, 5m, 1h or 7d" in capsys.readouterr().err
+    )

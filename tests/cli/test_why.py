@@ -285,9 +285,9 @@ async def test_when_the_buyers_have_ended_it_names_a_job_to_ask_for(server: Nats
         async with Node(server.url, realm=realm, name="desk") as desk:
             deal = await desk.negotiate(Reading(), Reading, bid_window_s=2.0)
         newest = await agentbus("why", "--url", server.url, "--realm", realm)
-        text, _, command = newest.err.partition(" by its id: agentbus ")
+        text, _, command = newest.err.partition(" by its ID: agentbus ")
         pasted = await agentbus(*shlex.split(command))
-    assert (newest.status, "their buyers have ended" in text) == (1, True)
+    assert (newest.status, "the nodes that offered the jobs have stopped" in text) == (1, True)
     assert (pasted.status, deal.job in command, "took it" in pasted.out) == (0, True, True)
 
 

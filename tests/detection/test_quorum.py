@@ -294,7 +294,7 @@ def test_nobody_accuses_the_own_node_or_looks_again_at_it() -> None:
 
 
 def test_knobs_that_would_let_one_decide_are_refused() -> None:
-    with pytest.raises(ConfigurationError, match="one voice"):
+    with pytest.raises(ConfigurationError, match="a single node"):
         VerdictConfig(faulty=0)
     with pytest.raises(ConfigurationError, match="max_cases"):
         VerdictConfig(faulty=3, author_cases=16, max_cases=48)

@@ -106,7 +106,7 @@ async def not_a_rule(self: Policy, fault: Trouble, known: Known) -> list[Action]
         ((), lambda self, fault, known: [], "names no kind"),
         ((7,), lambda self, fault, known: [], "not a kind of fault"),
         (("",), lambda self, fault, known: [], "not a kind of fault"),
-        (("x",), not_a_rule, "leave async out"),
+        (("x",), not_a_rule, "must not be async"),
         (("x",), lambda self: [], "takes (self)"),
         (("x",), "text", "not a function"),
     ],
@@ -165,7 +165,7 @@ class Broken(Policy):
     [
         ("raises", "ZeroDivisionError: oh"),
         ("text", "return a list of actions"),
-        ("class", "return Quarantine()"),
+        ("class", "such as Quarantine()"),
         ("many", "16 at most"),
     ],
 )

@@ -26,7 +26,7 @@ def test_a_rate_is_read(text: str, rate: tuple[float, float] | None) -> None:
 
 @pytest.mark.parametrize("text", ["", "0", "-5", "fast", "1..2..3", "0..0", "nan", "1e3"])
 def test_what_is_no_rate_is_refused_with_what_to_write(text: str) -> None:
-    with pytest.raises(ValueError, match="write messages a second"):
+    with pytest.raises(ValueError, match="Write messages per second"):
         read_rate(text)
 
 

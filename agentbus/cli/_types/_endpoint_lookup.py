@@ -121,9 +121,9 @@ async def _signed(
         await learn_signed(node, known, agent)
     request = known.named(kind)
     if request is None:
-        raise UsageError(f"type {kind!r} is not known here, and what is signed goes as protobuf: {_KNOW}")
+        raise UsageError(f"type {kind!r} is not known here, but a signed request must be encoded as protobuf: {_KNOW}")
     check(request)
     endpoint = await find_endpoint(link_of(node, arguments), known, arguments.realm, agent, request, untold=False)
     if known.get(endpoint.reply) is None:
-        raise AgentNotFound(f"the reply is of type {endpoint.reply or '(not told)'}, which is not known here: {_KNOW}")
+        raise AgentNotFound(f"the reply is of type {endpoint.reply or '(unknown)'}, which is not known here: {_KNOW}")
     return endpoint

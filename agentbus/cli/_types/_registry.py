@@ -75,7 +75,9 @@ class KnownTypes:
         except DecodeError:
             files = list[descriptor_pb2.FileDescriptorProto]()
         if not files:
-            raise ConfigurationError(f"{what} is no descriptor set: make it with protoc --include_imports -o FILE")
+            raise ConfigurationError(
+                f"{what} is not a descriptor set. Create one with protoc --include_imports -o FILE"
+            )
         pool = descriptor_pool.DescriptorPool()
         waiting = {file.name: file for file in files}
 
@@ -187,7 +189,7 @@ def only(name: str, full_names: Iterable[str]) -> str | None:
         return name
     meant = sorted(full for full in found if full.endswith(f".{name}"))
     if len(meant) > 1:
-        raise UsageError(f"several types are called {name!r}: say which of {', '.join(meant)}")
+        raise UsageError(f"several types are called {name!r}. Choose one of {', '.join(meant)}")
     return meant[0] if meant else None
 
 

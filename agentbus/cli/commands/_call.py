@@ -69,7 +69,7 @@ def _words(arguments: Namespace) -> tuple[str, str, str]:
     wanted = 1 if arguments.any else 2
     if not wanted <= len(words) <= wanted + 1:
         form = "--any TYPE [JSON]" if arguments.any else "AGENT TYPE [JSON]"
-        raise UsageError(f"{len(words)} words: write agentbus call {form}, the JSON between single quotes")
+        raise UsageError(f"wrong number of arguments. Write agentbus call {form}, with the JSON between single quotes")
     agent = "" if arguments.any else words.pop(0)
     return agent, words[0], words[1] if len(words) == 2 else "{}"
 
@@ -144,7 +144,7 @@ async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGener
             return
         if (number or count) != str(got + bool(number)):
             was = f"part {number}" if number else f"the end of {count} parts"
-            raise DeadlineExceeded(f"parts are missing: {was} came after part {got}: ask again")
+            raise DeadlineExceeded(f"parts are missing: {was} came after part {got}. Send the request again")
         if not number:
             return
         got += 1

@@ -67,9 +67,13 @@ def execute(arguments: Namespace) -> int:
     if what == "ls" and numbers:
         raise UsageError(f"ls takes no numbers: agentbus dead show {numbers[0]}")
     if what == "show" and len(numbers) != 1:
-        raise UsageError("show which letter? agentbus dead show N, with a number that agentbus dead ls shows")
+        raise UsageError(
+            "show needs the number of one dead letter: agentbus dead show N. agentbus dead ls lists the numbers"
+        )
     if what in ("retry", "drop") and bool(numbers) == arguments.all:
-        raise UsageError(f"{what} which letters? agentbus dead {what} N..., or agentbus dead {what} --all")
+        raise UsageError(
+            f"{what} needs the dead letters to act on: agentbus dead {what} N..., or agentbus dead {what} --all"
+        )
     if arguments.all and what not in ("retry", "drop"):
         raise UsageError("--all goes with retry and drop")
     if arguments.durable and what != "retry":

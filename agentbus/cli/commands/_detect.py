@@ -107,7 +107,9 @@ def detect(arguments: Namespace) -> None:
         raise UsageError(f"no detector is called {arguments.detector!r}; there are {', '.join(DETECTORS)}")
     columns = [name.strip() for name in arguments.columns.split(",")]
     if not all(columns) or len(set(columns)) < len(columns) or arguments.time in columns:
-        raise UsageError(f"--columns {arguments.columns!r}: name columns with values, each once, between commas")
+        raise UsageError(
+            f"--columns {arguments.columns!r}: list the value columns, separated by commas, and name each only once"
+        )
     detector = make(arguments.detector, len(columns))
     wanted = (arguments.time, *columns)
     with ExitStack() as stack:
@@ -240,7 +242,7 @@ def _target(name: str | None, source: str) -> Generator[TextIO, None, None]:
         yield sys.stdout
         return
     if source != "-" and os.path.exists(name) and os.path.samefile(name, source):
-        raise UsageError(f"--out {name} is the file that is read: write to another one")
+        raise UsageError(f"--out {name} is the file that is read. Choose another output file")
     try:
         target = open(name, "w", encoding="utf-8", newline="")  # noqa: SIM115  # closed below
     except OSError as error:

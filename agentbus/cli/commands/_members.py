@@ -75,7 +75,7 @@ async def _ask(link: CommandConnection, arguments: Namespace) -> tuple[Word, ...
     if not answers:
         raise NoResponders(f"no node of realm {arguments.realm!r} runs Membership: add it to the agents of each node")
     known = ", ".join(sorted(node for node, _ in answers))
-    raise NoResponders(f"no node {arguments.seen_by!r} has answered: ask one of {known}")
+    raise NoResponders(f"no node {arguments.seen_by!r} has answered. Choose one of {known}")
 
 
 def _read(body: bytes) -> tuple[str, tuple[Word, ...]]:

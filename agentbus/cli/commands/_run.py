@@ -182,7 +182,7 @@ def _setting(word: str, named: Mapping[str, object]) -> Setting:
     if not equals or not own.isidentifier() or (dot and not agent):
         raise UsageError(f"--set {word}: write KEY=VALUE or NAME.KEY=VALUE")
     if agent and agent not in named:
-        raise UsageError(f"--set {word}: no agent {agent!r} here, but {_listed(named)}")
+        raise UsageError(f"--set {word}: there is no agent {agent!r} here. The agents are {_listed(named)}")
     try:
         value: Any = json.loads(text)
     except (ValueError, RecursionError):
@@ -194,7 +194,7 @@ def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used
     if isinstance(target, Agent):
         for setting in given:
             if setting.agent == name:
-                raise UsageError(f"--set {setting.word}: agent {name!r} is made already: name its class instead")
+                raise UsageError(f"--set {setting.word}: agent {name!r} is already an instance. Name its class instead")
         return target
     parameters = _parameters(target)
     takes_any = any(p.kind is p.VAR_KEYWORD for p in parameters.values())

@@ -220,7 +220,7 @@ def _warn(realm: RealmFolder) -> None:
     left = end_of(realm.certificate) - datetime.now(UTC)
     if left < SOON:
         folder = shell_word(realm.folder)
-        note(f"warning: the server's certificate ends in {left.days} days: agentbus realm renew {folder}")
+        note(f"warning: the server's certificate ends in {left.days} days. Run: agentbus realm renew {folder}")
 
 
 async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:

@@ -113,7 +113,7 @@ async def rm(arguments: Namespace) -> None:
 
 
 def _missing(agent: str, name: str) -> AgentNotFound:
-    return AgentNotFound(f"agent {agent!r} has no session {name!r}: `agentbus session ls` shows those that there are")
+    return AgentNotFound(f"agent {agent!r} has no session {name!r}. Run `agentbus session ls` to list the sessions")
 
 
 def _text(said: Said) -> str:

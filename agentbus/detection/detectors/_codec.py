@@ -82,26 +82,30 @@ class DetectorStateReader:
         if len(snapshot) < end + _HEAD.size:
             raise self._cut(name, len(snapshot))
         if found != name:
-            raise SnapshotInvalid(f"a snapshot of the detector {found!r}, not of {name!r}: restore it with that one")
+            raise SnapshotInvalid(
+                f"this is a snapshot of the detector {found!r}, not of {name!r}. Restore it with that detector"
+            )
         has, length, check = _HEAD.unpack_from(snapshot, end)
         if has != version:
-            raise SnapshotInvalid(f"a snapshot of {name!r} in version {has}; this is version {version}: {_REMEDY}")
+            raise SnapshotInvalid(
+                f"the snapshot of {name!r} is in version {has}, but this is version {version}: {_REMEDY}"
+            )
         self._body = snapshot[end + _HEAD.size :]
         if len(self._body) != length:
             raise self._cut(name, len(snapshot))
         if zlib.crc32(self._body) != check:
-            raise SnapshotInvalid(f"a damaged snapshot of {name!r}: its checksum is wrong: {_REMEDY}")
+            raise SnapshotInvalid(f"the snapshot of {name!r} is damaged, and its checksum is wrong: {_REMEDY}")
         self._name = name
         self._at = 0
 
     @staticmethod
     def _cut(name: str, length: int) -> SnapshotInvalid:
-        return SnapshotInvalid(f"a snapshot of {name!r} that is cut off, or too long, at {length} bytes: {_REMEDY}")
+        return SnapshotInvalid(f"the snapshot of {name!r} is cut off or too long ({length} bytes): {_REMEDY}")
 
     def _take(self, size: int) -> bytes:
         part = self._body[self._at : self._at + size]
         if size < 0 or len(part) != size:
-            raise SnapshotInvalid(f"a snapshot of {self._name!r} that says less than it should: {_REMEDY}")
+            raise SnapshotInvalid(f"the snapshot of {self._name!r} has fewer fields than expected: {_REMEDY}")
         self._at += size
         return part
 
@@ -133,7 +137,7 @@ class DetectorStateReader:
     def done(self) -> None:
         """Raise `SnapshotInvalid` if unread bytes remain."""
         if self._at != len(self._body):
-            raise SnapshotInvalid(f"a snapshot of {self._name!r} that says more than it should: {_REMEDY}")
+            raise SnapshotInvalid(f"the snapshot of {self._name!r} has more fields than expected: {_REMEDY}")
 
 
 def _little(values: array[int] | array[float]) -> bytes:

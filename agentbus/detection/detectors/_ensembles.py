@@ -118,7 +118,7 @@ class EachValue:
         source = DetectorStateReader(snapshot, self.NAME, self.VERSION)
         count, named = source.whole(), bool(source.whole())
         if not 0 <= count <= len(snapshot):
-            raise SnapshotInvalid("a snapshot of 'each-value' of the wrong size: use an earlier one")
+            raise SnapshotInvalid("the snapshot of 'each-value' has the wrong size. Use an earlier snapshot")
         names = tuple(source.text() for _ in range(count)) if named else None
         detectors: list[Detector] = []
         for _ in range(count):

@@ -141,8 +141,8 @@ class HalfSpaceTrees:
         shape = (source.whole(), source.whole(), source.whole(), source.whole())
         if shape != self._shape:
             raise SnapshotInvalid(
-                f"a snapshot of half-space trees of (trees, height, window, seed) {shape}, not {self._shape}: "
-                "restore it with a detector made so"
+                f"the snapshot of half-space trees has (trees, height, window, seed) {shape}, not "
+                f"{self._shape}. Restore it with a detector that has the same settings"
             )
         counter = source.whole()
         names, named = source.text(), bool(source.whole())
@@ -150,7 +150,9 @@ class HalfSpaceTrees:
         source.done()
         leaves = shape[0] << shape[1]
         if len(low) != len(high) or len(learned) != leaves or len(reference) not in {0, leaves}:
-            raise SnapshotInvalid("a snapshot of half-space trees whose tables have the wrong size: use an earlier one")
+            raise SnapshotInvalid(
+                "the tables in the snapshot of half-space trees have the wrong size. Use an earlier snapshot"
+            )
         self._names = tuple(names.split("\n")) if named else None
         self._begin(len(low))
         self._low, self._high, self._learned, self._counter = low, high, learned, counter

@@ -70,8 +70,8 @@ class RiverModel:
         self._seen += 1
         if self._seen == self._owed and self._digest.digest() != self._expected:
             raise SnapshotInvalid(
-                f"the {self._owed} records that {self.name!r} was given again are not those it had seen: "
-                "replay the same stream from its first record, or begin anew"
+                f"the {self._owed} records that were replayed to {self.name!r} differ from the original "
+                "records. Replay the same stream from its first record, or create a new detector"
             )
         if not all(map(math.isfinite, record.values())):
             return 0.0
@@ -83,7 +83,7 @@ class RiverModel:
     def snapshot(self) -> bytes:
         """See `Detector.snapshot`. Raises `SnapshotInvalid` while a replay is incomplete."""
         if self.owed:
-            raise SnapshotInvalid(f"{self.name!r} is owed {self.owed} records of a replay: give it them first")
+            raise SnapshotInvalid(f"{self.name!r} is owed {self.owed} records of a replay. Finish the replay first")
         out = DetectorStateWriter(self.name, self.VERSION)
         out.whole(self._seen)
         out.raw(self._digest.digest())

@@ -62,12 +62,14 @@ class UnivariateDetector(ABC):
         source.done()
         if settings != list(self.settings()):
             raise SnapshotInvalid(
-                f"a snapshot of {self.NAME!r} made with {settings}, not {list(self.settings())}: "
-                "restore it with a detector made so"
+                f"the snapshot of {self.NAME!r} was made with {settings}, not {list(self.settings())}. "
+                "Restore it with a detector that has the same settings"
             )
         fresh = deepcopy(self)
         try:
             fresh.become(state)
         except (ValueError, OverflowError):
-            raise SnapshotInvalid(f"a snapshot of {self.NAME!r} of the wrong size: use an earlier one") from None
+            raise SnapshotInvalid(
+                f"the snapshot of {self.NAME!r} has the wrong size. Use an earlier snapshot"
+            ) from None
         vars(self).update(vars(fresh))

@@ -104,5 +104,7 @@ class Times:
             self.learn((cell,))
             order = self.order
         if not order:
-            raise ValueError(f"is {cell!r}, in which day and month look alike: say --dates day-first, or month-first")
+            raise ValueError(
+                f"is {cell!r}, in which day and month look alike. Give --dates day-first or --dates month-first"
+            )
         return (three, two, one) if order == ORDERS[0] else (three, one, two)

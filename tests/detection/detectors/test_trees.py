@@ -112,7 +112,7 @@ def test_another_stream_is_no_replay() -> None:
     copy.restore(original.snapshot())
     copy.score(0.0, 1.0)
     copy.score(0.0, 2.5)
-    with pytest.raises(SnapshotInvalid, match="replay the same stream"):
+    with pytest.raises(SnapshotInvalid, match="Replay the same stream"):
         copy.score(0.0, 3.0)
 
 

@@ -160,7 +160,7 @@ async def test_what_must_not_count_does_not(where: tuple[str, ...], tmp_path: Pa
             agentbus("approve", "yes", one.id, *where, "--key", str(tmp_path / "anna.nk")),
             agentbus("approve", "yes", other.id, *where, "--key", str(tmp_path / "mallory.nk")),
         )
-        assert (again.status, f"no call '{one.id}' waits: it was decided" in again.err) == (1, True)
+        assert (again.status, f"no call '{one.id}' waits. It was already decided" in again.err) == (1, True)
         assert (forged.status, "Unauthorized" in forged.err, "not an approver" in forged.err) == (1, True, True)
         assert len(till.paid) == 1
         for call in (paid, unpaid):
@@ -185,7 +185,7 @@ async def test_a_person_is_shown_all_of_it_or_told_that_it_is_not(where: tuple[s
         )
         assert f"{shlex.join(['agentbus', 'approve', 'ls', call.id, *where])} shows it" in short.out
         (shown,) = whole.objects
-        assert shown["request"]["note"] == "it has fields that the examples.climate.v1.Reading known here has not"
+        assert shown["request"]["note"] == "it has fields that the local version of examples.climate.v1.Reading lacks"
         assert [31, "text", "secret"] in shown["request"]["fields"]
         assert (unknown.status, "no call '7' waits" in unknown.err) == (1, True)
         paying.cancel()
@@ -241,7 +241,7 @@ async def test_a_desk_that_lies_gets_no_signature(where: tuple[str, ...], tmp_pa
         liar.transport.subscribe(subject, lambda _s, _b, reply, _h: liar.transport.send(reply, lie))
         await liar.transport.flush()
         told = await agentbus("approve", "yes", call.id, "--key", str(tmp_path / "anna.nk"), *where)
-        assert (told.status, "several desks claim it" in told.err) == (1, True)
+        assert (told.status, "several nodes claim call" in told.err) == (1, True)
         assert (till.paid, paying.done()) == ([], False)
         paying.cancel()
 
@@ -257,8 +257,8 @@ async def test_where_no_desk_is_that_is_told(where: tuple[str, ...]) -> None:
     [
         (("ls", "--reason", "x"), "go with yes and no"),
         (("ls", "--key", "x"), "go with yes and no"),
-        (("yes",), "to which call"),
-        (("no", "7"), "sign with which key"),
+        (("yes",), "needs the ID of a call"),
+        (("no", "7"), "no signing key was given"),
     ],
 )
 def test_words_that_do_not_go_together_are_told(

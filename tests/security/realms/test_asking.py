@@ -66,7 +66,7 @@ async def test_the_variable_says_who_to_be(world: World, desk: str) -> None:
         there = await agentbus("ps", "--json", env=variables)
         elsewhere = await agentbus("ps", "--realm", "other", env=variables)
     assert [entry["name"] for entry in there.objects] == ["greeter"]
-    assert (elsewhere.status, "is of realm 'plant': leave --realm away" in elsewhere.err) == (2, True)
+    assert (elsewhere.status, "is of realm 'plant'. Leave out --realm" in elsewhere.err) == (2, True)
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ async def test_what_an_agents_identity_may_not_ask_is_told(world: World, tmp_pat
             ended = await agentbus(*words, "--identity", hand)
             assert ended.status == 1
             assert "Unauthorized: this identity may not send to '$SRV." in ended.err
-            assert "that of an operator does" in ended.err
+            assert "Use an operator's identity" in ended.err
 
 
 async def test_an_observer_is_told_which_role_may_ask(world: World, tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ async def test_an_observer_is_told_which_role_may_ask(world: World, tmp_path: Pa
         ended = await agentbus("load", "--identity", eye, "greeter", "Unknown", "--duration", "1")
     assert ended.status == 1
     assert "DescribeTypes" in ended.err
-    assert "that of an operator does" in ended.err
+    assert "Use an operator's identity" in ended.err
 
 
 async def test_a_job_is_asked_for_with_what_the_hint_says(world: World, desk: str) -> None:
@@ -110,7 +110,7 @@ async def test_a_job_is_asked_for_with_what_the_hint_says(world: World, desk: st
         async with world.node("buyer") as buyer:
             deal = await buyer.negotiate(Reading(), Reading, bid_window_s=2.0)
         newest = await agentbus("why", "--identity", desk)
-        _, _, command = newest.err.partition(" by its id: agentbus ")
+        _, _, command = newest.err.partition(" by its ID: agentbus ")
         pasted = await agentbus(*shlex.split(command))
     assert (pasted.status, deal.job in command, "took it" in pasted.out) == (0, True, True)
 

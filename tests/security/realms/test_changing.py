@@ -238,7 +238,7 @@ async def test_what_nobody_hears_yet_is_sent_again_while_data_is_moved(tmp_path:
 async def test_the_command_says_what_it_does_not_understand(world: World) -> None:
     folder = str(world.realm.folder)
     for words, why in {
-        (): "say what to change",
+        (): "nothing to change",
         ("--host", "a"): "--host goes with --cluster",
         ("--cluster", "3", "--job", "x"): "--cluster stands alone",
         ("--job", "x", "--delete-data"): "--delete-data goes with --remove-bucket",

@@ -103,7 +103,8 @@ async def answer(arguments: Namespace) -> None:
     reply = theirs[0] if theirs else None
     if reply is None:
         raise DeadlineExceeded(
-            f"node {each.desk.node!r} has not answered: see with {again(arguments, 'approve', 'ls')} whether it waits"
+            f"node {each.desk.node!r} has not answered. Run {again(arguments, 'approve', 'ls')} to see "
+            "whether the call still waits"
         )
     if reply.error:
         raise revive(reply.error, reply.text, "")

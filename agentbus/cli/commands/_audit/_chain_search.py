@@ -158,7 +158,7 @@ def show_chain(arguments: Namespace) -> int:
     found = [each for index in members(shown.entries, first) for each in shown.records(index, 1)]
     if not found:
         folder = shell_word(arguments.folder)
-        output.note(f"no record is about {arguments.about!r}: agentbus audit show {folder} shows the ids")
+        output.note(f"no record is about {arguments.about!r}. Run agentbus audit show {folder} to see the IDs")
         return 1
     if arguments.json:
         print_records(arguments, found, known, head=True)

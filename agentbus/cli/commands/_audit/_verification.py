@@ -34,7 +34,9 @@ def verify_folder(arguments: Namespace) -> int:
     keys = _keys(arguments.keys)
     witnesses = sum(key.kind != NOTE for key in keys)
     if arguments.quorum is not None and arguments.quorum > witnesses:
-        raise ConfigurationError(f"--quorum {arguments.quorum}: the keys of {witnesses} witnesses are given, by --key")
+        raise ConfigurationError(
+            f"--quorum {arguments.quorum}: the keys of {witnesses} witnesses are given. Add more keys with --key"
+        )
     folder = _folder(arguments)
     report = verify(folder, keys, [_content(name) for name in arguments.checkpoints], quorum=arguments.quorum)
     signed = any(key.kind == NOTE for key in keys)
@@ -73,7 +75,7 @@ def prove(arguments: Namespace) -> int:
             output.line(f"with  {each.hex()}")
         output.line(f"root  {checkpoint.root.hex()}")
         output.line(
-            "the proof holds" if holds else "the proof does not hold: agentbus audit verify tells where it breaks"
+            "the proof holds" if holds else "the proof does not hold: run agentbus audit verify to find the damage"
         )
     return 0 if holds else 1
 
@@ -165,7 +167,7 @@ class VerifiedRecords:
                 return
             if not self._as_logged(index, entry):
                 self._wrong += 1
-                output.note(f"record {index} is not shown: it is not as it was logged")
+                output.note(f"record {index} is not shown, because it was altered after it was logged")
                 continue
             try:
                 yield index, read_record(entry)
@@ -204,7 +206,10 @@ def _lines(report: Report, signed: bool) -> Iterator[str]:
     if report.witnessed:
         yield f"as witnesses have cosigned it at {report.witnessed} records"
     elif report.agreed:
-        yield f"as a checkpoint says of {report.agreed} records; whose it is was not verified: give the witness's key"
+        yield (
+            f"a checkpoint confirms {report.agreed} records, but its signer was not verified. Give the witness's "
+            "key with --key"
+        )
     if report.pending and checkpoint is None:
         yield f"there is no checkpoint yet; the journal has {report.pending} records"
     elif report.pending:
@@ -226,7 +231,7 @@ def _confirmed(witnessed: int, size: int) -> str:
     if witnessed:
         rest = size - witnessed
         return f"records 0 to {witnessed - 1} are as they were logged; no witness has confirmed the last {rest}"
-    return "its files agree with its checkpoint; no witness has confirmed that it was not written anew"
+    return "its files agree with its checkpoint; no witness has confirmed that the log was not rewritten"
 
 
 def _told(report: Report, signed: bool) -> Mapping[str, Any]:

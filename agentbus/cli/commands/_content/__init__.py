@@ -15,7 +15,6 @@ from agentbus.errors import AgentBusError, ContentFailed
 from ..._common_options import Subcommand, add_link, add_subcommands, count, port, seconds
 from . import _add, _car_archives, _get, _pins_and_gc, _provenance, _verify
 
-ANY = "the realm; only what is in it counts"
 LIMIT = 200
 PORT = 8080
 

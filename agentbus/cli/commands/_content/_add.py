@@ -92,7 +92,10 @@ def look_after_copies(arguments: Namespace, cids: Sequence[str]) -> None:
     if wanted < 2:
         return
     if not arguments.wait:
-        note(f"1 of {wanted} stores has it: nodes make the copies. --wait S runs one, and waits for them")
+        note(
+            f"1 of {wanted} stores has it. Running nodes make the copies. Use --wait TIME to run a node and wait "
+            "for them"
+        )
         return
 
     async def wait(content: Content) -> None:
@@ -109,8 +112,8 @@ def _member(arguments: Namespace) -> Hosted | None:
         return None
     if arguments.identity is None or not (arguments.group and arguments.keeper):
         raise UsageError(
-            "to encrypt for a group, give --group NAME, --keeper KEY, the public key of its keeper, and --identity"
-            " FILE, that of a member"
+            "to encrypt for a group, give --group NAME, the keeper's public key as --keeper KEY, and a "
+            "member's identity as --identity FILE"
         )
     from agentbus.security.sealing import GroupMember
 

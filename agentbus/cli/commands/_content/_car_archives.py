@@ -52,7 +52,7 @@ def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
     """
     roots, found = read_car(file)
     if not roots:
-        raise ContentInvalid("a CAR file that names no content: export it again, with the address of what is in it")
+        raise ContentInvalid("the CAR file names no content. Export it again with a root address")
     seen: set[bytes] = set()
     with Addition(store, made) as all_blocks, ProgressLine("reading") as progress:
         for cid, data in found:
@@ -68,7 +68,7 @@ def _read(store: BlockStore, made: Tree, file: IO[bytes]) -> list[Cid]:
 def write(arguments: Namespace) -> int:
     """Write content to a CAR file."""
     if is_stdout(arguments.output) and sys.stdout.isatty():
-        raise UsageError("a CAR file is not for a terminal: name a file with -o, or send the output elsewhere")
+        raise UsageError("a CAR file is not for a terminal. Give a file with -o, or redirect the output")
     with held(arguments) as (store, root):
         if is_stdout(arguments.output):
             with ProgressLine("writing") as progress:

@@ -176,8 +176,8 @@ def with_node(
                 return await work(node.content)
             except ContentNotFound as error:
                 raise ContentNotFound(
-                    f"{error}. Others give it while a node of theirs runs in realm {node.subjects.realm!r}, or"
-                    " `agentbus content serve --members`"
+                    f"{error}. Another store can provide it only while it runs a node in realm "
+                    f"{node.subjects.realm!r}, or `agentbus content serve --members`"
                 ) from None
 
     logs.configure("error")

@@ -102,7 +102,7 @@ def unpin(arguments: Namespace) -> int:
         if any(tree.public and tree.realm in realms for tree in store.trees(root=root)):
             warn(f"{root} stays public until it is collected. Run `agentbus content rm {root}` to withdraw it at once")
     if not realms:
-        raise ContentNotFound(f"{root} is not in this store by itself: `agentbus content ls` shows what is")
+        raise ContentNotFound(f"{root} is not in this store by itself. Run `agentbus content ls` to list the content")
     return 0
 
 

@@ -66,7 +66,10 @@ def _show(arguments: Namespace, root: Cid, found: Lineage) -> int:
     drawn = [(made, artifact.translate(guides), *more) for made, artifact, *more in rows(found, arguments.limit)]
     line(plain_table(COLUMNS, drawn))
     if len(found.steps) > arguments.limit:
-        note(f"{len(found.steps):,} artifacts: show more than the {arguments.limit:,} nearest with --limit, or --json")
+        note(
+            f"there are {len(found.steps):,} artifacts, and the {arguments.limit:,} nearest are shown. Show more "
+            "with --limit or --json"
+        )
     return 0
 
 

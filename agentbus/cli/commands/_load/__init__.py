@@ -121,7 +121,6 @@ def _words(arguments: Namespace) -> tuple[str, str, str | None]:
     wanted = 1 if arguments.any else 2
     if not wanted <= len(words) <= wanted + 1:
         form = "--any TYPE [JSON]" if arguments.any else "AGENT TYPE [JSON]"
-        told = f"{len(words)} word{'s' if len(words) > 1 else ''}"
-        raise UsageError(f"{told}: write agentbus load {form}, the JSON between single quotes")
+        raise UsageError(f"wrong number of arguments. Write agentbus load {form}, with the JSON between single quotes")
     agent = "" if arguments.any else words.pop(0)
     return agent, words[0], words[1] if len(words) == 2 else None

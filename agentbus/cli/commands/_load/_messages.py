@@ -52,7 +52,7 @@ def told_as_text(texts: Sequence[MessageText]) -> str:
     if not first:
         return ""
     others = f" (and {len(more)} more)" if more else ""
-    return f"{first}{others} is sent as text: the message's number is {{{{number}}}}, its remainder {{{{number%100}}}}"
+    return f"{first}{others} is sent as text. For the message's number, write {{{{number}}}} or {{{{number%100}}}}"
 
 
 def _in(text: str, name: str) -> list[MessageText]:
@@ -131,7 +131,9 @@ class MessageTemplates(Generic[M]):
     def _made(self, text: MessageText, number: int) -> M:
         written, where = text.of(number), f"{text.where}: " if text.where else ""
         if wrong := _MEANT.search(written):
-            raise UsageError(f"{where}{wrong[0]} is no number of a message: write {{{{number}}}} or {{{{number%100}}}}")
+            raise UsageError(
+                f"{where}{wrong[0]} is not a valid placeholder. Write {{{{number}}}} or {{{{number%100}}}}"
+            )
         if text.where:
             try:
                 json.loads(written)

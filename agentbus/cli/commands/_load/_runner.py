@@ -48,7 +48,7 @@ def _check_page(file: Path) -> None:
     if not file.parent.is_dir():
         raise UsageError(f"--plot {str(file)!r}: there is no such folder")
     if file.is_dir():
-        raise UsageError(f"--plot {str(file)!r} is a folder: name a file in it, as {str(file / 'load.html')!r}")
+        raise UsageError(f"--plot {str(file)!r} is a folder. Give a file name, such as {str(file / 'load.html')!r}")
     if not os.access(file if file.exists() else file.parent, os.W_OK):
         raise UsageError(f"--plot {str(file)!r}: you may not write there")
 
@@ -90,7 +90,7 @@ class LoadCommand:
         arguments = self._arguments
         rate = _read(read_rate, arguments.rate)
         if rate is not None and rate[0] != rate[1] and self._limit is not None:
-            raise UsageError(f"--find begins at one rate: write --rate {rate[0]:g}, or leave it out")
+            raise UsageError(f"--find begins at one rate, not a ramp. Write --rate {rate[0]:g}, or leave --rate out")
         return LoadPlan(
             rate=SendRate(*rate, arguments.duration) if rate else None,
             duration_s=arguments.duration,

@@ -61,10 +61,10 @@ def read_subscribers(services: Iterable[Service]) -> list[EventSubscriber]:
 def heard_types(ears: Sequence[EventSubscriber], kind: str) -> str:
     """Describe the event types that have subscribers, and suggest a correction for `kind`."""
     if not ears:
-        return "No events are heard there"
+        return "No agent there subscribes to events"
     types = sorted({f"{ear.type}{' (durable)' if ear.durable else ''}" for ear in ears})
     others = {ear.type.rpartition(".")[2] for ear in ears} - {kind.rpartition(".")[2]}
-    return f"Events are heard of {', '.join(types)}{meant(kind, others)}"
+    return f"There are subscribers for {', '.join(types)}{meant(kind, others)}"
 
 
 class SubscriberCensus(Census):

@@ -153,14 +153,14 @@ class TargetResolver:
 
     async def _events(self, ears: Sequence[EventSubscriber], there: Sequence[EventSubscriber]) -> Make:
         if not ears:
-            who = f"agent {self._agent!r} hears" if self._agent else "the agents hear"
+            who = f"agent {self._agent!r} subscribes to" if self._agent else "the agents subscribe to"
             sort = {"event": "live events", "durable": "durable events"}.get(self._arguments.pattern or "", "events")
             raise AgentNotFound(f"{who} no {sort} of type {self._kind!r}. {heard_types(there, self._kind)}")
         topic = self._arguments.topic
         ear = next((each for each in ears if topic is None or each.hears(topic, each.node)), None)
         if ear is None:
             heard = ", ".join(sorted({each.topic_on(each.node) or "none" for each in ears}))
-            raise UsageError(f"--topic {topic!r}: nobody hears it; the topics of {ears[0].type} are {heard}")
+            raise UsageError(f"--topic {topic!r} has no subscriber. The topics of {ears[0].type} are {heard}")
         if self._known.get(ear.type) is None:
             await self._learn(ear)
         if self._known.get(ear.type) is None:

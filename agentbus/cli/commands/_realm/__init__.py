@@ -189,7 +189,7 @@ def _rotate(arguments: Namespace) -> int:
 
     realm = RealmFolder(arguments.folder)
     if arguments.role not in realm.public.roles:
-        raise UsageError(f"no role {arguments.role!r}: there is {', '.join(realm.public.roles)}")
+        raise UsageError(f"no role {arguments.role!r}. The roles are {', '.join(realm.public.roles)}")
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)

@@ -74,9 +74,9 @@ def execute(arguments: Namespace) -> int:
     if arguments.cluster is not None and given:
         raise UsageError(f"--cluster stands alone. Change --{given[0].replace('_', '-')} in a separate command")
     if (arguments.host or arguments.listen) and arguments.cluster is None:
-        raise UsageError("--host goes with --cluster; agentbus realm renew --host moves a server")
+        raise UsageError("--host goes with --cluster. To move a server, use agentbus realm renew --host")
     if arguments.cluster is None and not given:
-        raise UsageError("say what to change: --bucket, --job, --escrow, --remove-..., --room or --cluster")
+        raise UsageError("nothing to change. Give --bucket, --job, --escrow, --remove-..., --room or --cluster")
     removes = [name for name in given if name.startswith("remove_")]
     if arguments.delete_data and (not removes or arguments.no_push):
         raise UsageError("--delete-data goes with --remove-bucket, --remove-job or --remove-escrow, without --no-push")

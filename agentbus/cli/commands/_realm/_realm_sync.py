@@ -46,9 +46,12 @@ def pushed(realm: RealmFolder, jwt: str, now_s: int, *, there: bool = True, save
     except NotConnected as error:
         if not saved:
             raise
-        note(f"no server was told: {error}")
-        note(f"it is saved, and counts from their next start; elsewhere after {command}")
+        note(f"no server was updated: {error}")
+        note(
+            "The change is saved, and takes effect when the servers next start. For servers with another "
+            f"folder, run: {command}"
+        )
         return []
     if missed := untold(realm, told):
-        note(f"not told: {', '.join(missed)}. Once they are back, run: {command}")
+        note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
     return told

@@ -28,10 +28,13 @@ async def show_newest(arguments: Namespace) -> None:
         known = read_decisions(await link.collect(Subjects(arguments.realm).why(), timeout_s=arguments.timeout))
     entries = [entry for entry in known if entry["what"] in ENDS][-NEWEST:]
     if not entries:
-        text = f"no node of realm {arguments.realm!r} knows of any job: nodes forget the oldest, and end"
+        text = f"no node of realm {arguments.realm!r} knows of any job. Only running nodes remember recent jobs"
         if known:
             about = again(arguments, "why", known[-1]["job"])
-            text = f"no job has ended yet, or their buyers have ended: ask for one by its id: {about}"
+            text = (
+                "no job has ended yet, or the nodes that offered the jobs have stopped. Look up a job by its "
+                f"ID: {about}"
+            )
         raise NoResponders(text)
     with LiveTable(JOB_COLUMNS, (), live=False) as screen:
         if arguments.json:

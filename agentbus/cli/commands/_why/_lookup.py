@@ -28,7 +28,7 @@ async def explain(arguments: Namespace) -> None:
     tree = CauseTree(chain) if chain is not None and chain.known else None
     if not decisions and tree is None:
         text = f"no node of realm {arguments.realm!r} knows of job {arguments.id!r}, or of a message with that id"
-        raise NoResponders(f"{text}: nodes forget the oldest, and end")
+        raise NoResponders(f"{text}. Nodes remember only their newest records, and only until they stop")
     if decisions:
         show_decisions(decisions, as_json=arguments.json)
     if chain is None or tree is None:
