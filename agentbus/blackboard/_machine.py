@@ -28,7 +28,7 @@ SLACK = 2
 SWEEPS = 100
 """The number of checks for old deletions within `forget_s`."""
 NOTICED_S = 1.0
-"""The most seconds by which clocks may differ without a warning."""
+"""Clocks that differ by more seconds than this cause a warning."""
 COMPLAINTS = 5
 """How often a writer is warned that its clock is ahead. One warning could be lost."""
 PRINT_BYTES = 8
@@ -60,14 +60,14 @@ class Gossip:
         self.board = Board()
         self.actor = f"{node}@{life:x}.{int(now * 1e6):x}"
         self.refused_ahead = 0
-        self._refused: dict[str, int] = {}  # nodes to warn that their clocks are ahead, and by how many milliseconds
+        self._refused: dict[str, int] = {}  # The nodes to warn, with the milliseconds by which their clocks are ahead.
         self._complaints: Counter[str] = Counter()
         self.refused_full = 0
         self._packet = partial(Packet, source=node, life=life)
         self._rng = rng
         self._clock = HybridClock(self.actor, config.max_ahead_s)
         self._others: tuple[str, ...] = ()
-        self._news: dict[Id, int] = {}  # changes to send, and in how many more rounds
+        self._news: dict[Id, int] = {}  # The changes to spread, with their remaining rounds.
         self._at = now + rng.random() * config.period_s
         self._sweep_at = now + config.forget_s / SWEEPS
 
@@ -159,7 +159,7 @@ class Gossip:
 
     def _beat(self) -> Iterator[Effect]:
         if not self._others:
-            self._news.clear()  # a node that joins later finds it by comparison
+            self._news.clear()  # A node that joins later gets the changes by comparison.
             return
         for writer, ahead_ms in self._refused.items():
             yield Send(writer, self._packet(kind=PacketKind.BEAT, ahead_ms=ahead_ms))

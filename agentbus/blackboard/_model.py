@@ -47,7 +47,7 @@ class Packet:
 
 
 class Put(NamedTuple):
-    """Event: this node writes a note; without a value it deletes one."""
+    """Event: this node writes a note, or deletes it if the value is None."""
 
     key: str
     value: Value | None

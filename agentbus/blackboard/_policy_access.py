@@ -87,7 +87,7 @@ class Seat:
         return self._board().notes(prefix)
 
     def watch(self, prefix: str = "") -> Watch:
-        """Follows changes of notes whose keys begin with `prefix`: see `Watch`. Raises `NotSharing`, `NotConnected`."""
+        """Watch the notes whose keys start with `prefix`. See `Watch`. Raises `NotSharing` or `NotConnected`."""
         return self._here().follow(prefix, self._check)
 
     # -- counters --------------------------------------------------------------------------------------------------

@@ -187,7 +187,7 @@ class Log:
             return await self._seal()
 
     async def _seal(self) -> Note:
-        # Step 1: fix the records that the checkpoint covers. Later ones go into another part of the journal.
+        # Step 1: freeze the set of records that the checkpoint covers. Later records go into a new journal segment.
         async with self._turning:
             if self.note is not None and self.checkpoint is not None and self.checkpoint.size == self._tail.size:
                 return self.note
@@ -210,8 +210,10 @@ class Log:
         return note
 
     async def _forget_past(self, size: int) -> None:
-        """Removes partial files that have a full version, belong to no checkpoint, or exceed `PAST_BYTES`. The others
-        stay for readers that have an older checkpoint."""
+        """Remove partial files that have a full version, belong to no checkpoint, or exceed `PAST_BYTES`.
+
+        The other partial files stay for readers that have an older checkpoint.
+        """
         growing = {place[:2]: place.width for place in edge(size)}
         gone: list[str] = []
         for path in self._past:
@@ -228,7 +230,7 @@ class Log:
         await self._store.remove(gone)
 
     async def _write(self, partial: Collection[str]) -> None:
-        """Makes all files durable that no checkpoint covers, except older partial tiles."""
+        """Make the files of the next checkpoint durable, skipping superseded partial tiles."""
         wanted = [(path, content) for path, content in self._unsealed.items() if path in partial or _full(path)]
         try:
             await self._store.put([file for file in wanted if file[0] not in self._put])

@@ -40,13 +40,13 @@ class CosignedCheckpoint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfferedCheckpoint:
-    """A checkpoint with a verified signature, and a proof.
+    """A checkpoint with a verified signature, and its consistency proof.
 
     Attributes:
         checkpoint: The checkpoint.
-        note: The signed note with it.
-        old_size: The size from which the proof starts.
-        proof: The proof that the checkpoint continues that size.
+        note: The signed note that contains the checkpoint.
+        old_size: The log size from which the proof starts.
+        proof: The proof that the checkpoint extends the log of that size.
     """
 
     checkpoint: Checkpoint
@@ -57,8 +57,11 @@ class OfferedCheckpoint:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Two contradicting notes of one log, and the reason. An `Outcome.FORK` proves to anybody with the log's key that
-    the log has two versions. Other outcomes show only what the witness was offered."""
+    """Two conflicting signed notes of one log, and the kind of conflict.
+
+    An `Outcome.FORK` proves to anybody with the log's key that the log has two versions. Other outcomes show only what
+    the witness was offered.
+    """
 
     outcome: Outcome
     held: bytes
@@ -82,7 +85,7 @@ class Refuse:
 
 @dataclass(frozen=True, slots=True)
 class StoreEvidence:
-    """Store evidence, under this number among those of its log and outcome."""
+    """Store evidence. `number` counts the pieces of evidence for this log and outcome."""
 
     origin: str
     number: int

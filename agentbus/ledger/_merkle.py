@@ -18,7 +18,7 @@ EMPTY = sha256(b"").digest()
 """The root of a tree without leaves."""
 
 Range = tuple[int, int]
-"""Leaves ``[begin, end)``."""
+"""The leaves in the half-open interval ``[begin, end)``."""
 Node = Callable[[int, int], bytes]
 """The hash of the perfect subtree at a level (0: leaves) and an index within it."""
 
@@ -57,7 +57,7 @@ class CompactRange:
 
     def __init__(self) -> None:
         self.size = 0
-        self._peaks: list[bytes] = []  # the largest first
+        self._peaks: list[bytes] = []  # The largest subtree is first.
 
     def append(self, leaf: bytes) -> None:
         """Append the hash of the next leaf."""
@@ -79,8 +79,10 @@ class CompactRange:
 
 
 def inclusion_ranges(index: int, size: int) -> list[Range]:
-    """The ranges whose hashes prove that leaf `index` is in the tree of `size` leaves, from the leaf upwards. At most
-    ceil(log2(size))."""
+    """Return the ranges whose hashes prove that leaf `index` is in the tree of `size` leaves.
+
+    There are at most ceil(log2(size)) ranges, ordered from the leaf upwards.
+    """
     begin, end = 0, size
     found: list[Range] = []
     while end - begin > 1:
@@ -158,7 +160,7 @@ def verify_consistency(old: int, new: int, old_root: bytes, new_root: bytes, pro
     if old in (0, new):
         return not proof and old_root == (EMPTY if old == 0 else new_root)
     path = list(proof)
-    if old & (old - 1) == 0:  # then the old tree is a subtree of the new one, and its root is the first node
+    if old & (old - 1) == 0:  # The old tree is a subtree of the new tree, so its root starts the path.
         path.insert(0, old_root)
     if not path:
         return False

@@ -82,7 +82,7 @@ class TreeComparison:
         return [leaf_hash(entry) for entry in entries] if whole else []
 
     def _read_tile(self, level: int, number: int) -> Row:
-        """A tile; empty when it can't be read."""
+        """Read a tile. The result is empty if the tile cannot be read."""
         try:
             return self._reader.tile(level, number)
         except LedgerInvalid:

@@ -17,7 +17,7 @@ KEPT_TILES = 64
 KEPT_NODES = 8192
 """The number of cached hashes above full level-0 tiles. The proofs of a million records share these hashes."""
 ATTEMPTS = 3
-"""Attempts to read a file that the log's writer may replace by a longer one meanwhile."""
+"""The number of attempts to read a file that the log's writer may be replacing with a wider one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,9 +61,9 @@ class Rule:
 
 WIRE = "agentbus.wire.v1."
 AGREEMENTS = ("Demand", "Offer", "Acceptance", "Escrowed", "Usage", "Approval", "Contest", "Ruling")
-"""The messages of buyers, providers and arbiters: see `agentbus.market.agreements`."""
+"""The message types of buyers, providers and arbiters. See `agentbus.market.agreements`."""
 CONVERSATIONS = ("Ask", "Part")
-"""What people and agents say to each other: see `agentbus.conversations`."""
+"""The message types of conversations. See `agentbus.conversations`."""
 TOOLS = ("CallTool", "ToolResult")
 """Calls of other agents' tools. Their payloads may contain secrets that only the caller can identify, so the
 caller's decision records the other arguments."""

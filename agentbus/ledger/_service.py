@@ -41,8 +41,7 @@ CHECKPOINT_S = 1.0
 WATCH_S = 0.5
 """Seconds between two checks for lost records."""
 STOP_S = 1.5
-"""Seconds for writing the waiting records when the node ends. Records that are left then are counted in an error
-log."""
+"""Seconds for writing the queued records when the node stops. The number of remaining records is logged as an error."""
 
 
 class Ledger(Agent):
@@ -117,7 +116,7 @@ class Ledger(Agent):
 
     @property
     def lost(self) -> int:
-        """How many records were lost, because too many waited."""
+        """The number of records that were lost because the queue was full."""
         return self._present._intake.lost
 
     @property
@@ -369,8 +368,7 @@ class Ledger(Agent):
         self._sealed.set()
 
     async def _ask_witnesses(self, ctx: Context) -> None:
-        """Asks the witnesses to cosign the newest checkpoint. Slow witnesses miss some, as checkpoints do not wait for
-        them."""
+        """Ask the witnesses to cosign each new checkpoint. Checkpoints do not wait, so slow witnesses miss some."""
         while True:
             await self._sealed.wait()
             self._sealed.clear()

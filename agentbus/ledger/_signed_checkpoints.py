@@ -80,7 +80,7 @@ class NoteSignature:
         return found
 
     def is_by(self, key: Key) -> bool:
-        """Whether it names this key."""
+        """Return whether the line has this key's name and id."""
         return self.name == key.name and self.key_id == key.id
 
 

@@ -35,11 +35,11 @@ class Files(Protocol):
     """Storage for whole files, which are addressed by path."""
 
     async def open(self, transport: Transport, realm: str) -> None:
-        """Called first, with the agent's transport and realm. Raises `LedgerInvalid` if there is another writer."""
+        """Open the store with the agent's transport and realm. Raises `LedgerInvalid` if there is another writer."""
         ...
 
     async def close(self) -> None:
-        """Called last."""
+        """Close the store."""
         ...
 
     async def read(self, path: str) -> bytes | None:
@@ -127,7 +127,7 @@ class InBucket:
         self._opened = await Bucket.open(
             transport, self._name, realm=realm, replicas=self._replicas, max_bytes=self._max_bytes
         )
-        self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # a full bundle is one value
+        self.max_entry = min(MAX_ENTRY, self._opened.max_value // WIDTH - 2)  # A full bundle must fit into one value.
 
     async def close(self) -> None:
         """See `Files`."""
@@ -163,7 +163,7 @@ class InBucket:
 
     async def partials(self) -> list[str]:
         """See `LogStore`."""
-        found = await self._bucket.keys(f"{self._under}*.*")  # a full tile's path has no dot
+        found = await self._bucket.keys(f"{self._under}*.*")  # Only the path of a partial tile contains a dot.
         return [key.removeprefix(self._under) for key in found]
 
     async def append(self, first: int, entries: Sequence[bytes]) -> None:

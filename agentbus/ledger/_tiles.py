@@ -18,7 +18,7 @@ from ..errors import LedgerInvalid
 from ._merkle import HASH_BYTES, leaf_hash, root_of
 
 WIDTH = 256
-"""Hashes of a full tile, and records of a full bundle."""
+"""The number of hashes in a full tile, and of records in a full bundle."""
 HEIGHT = 8
 MAX_ENTRY = (1 << 16) - 1
 """The maximum size of a record, whose length is stored in two bytes."""
@@ -32,7 +32,7 @@ _PATH = re.compile(r"tile/(entries|0|[1-9]\d?)/((?:x\d{3}/)*\d{3})(?:\.p/([1-9]\
 
 
 class TileAddress(NamedTuple):
-    """A tile or bundle: its level, its number within the level, and how many hashes or records it has."""
+    """The address of a tile or bundle: its level, its number within the level, and its count of hashes or records."""
 
     level: int
     number: int

@@ -33,7 +33,7 @@ from ._signers import NOTE, Key, Signer
 from ._store import Files
 
 MAX_PROOF = 64
-"""The most hashes in a proof, for a tree of 2^63 leaves."""
+"""The maximum number of hashes in a proof, which suffices for a tree of 2^63 leaves."""
 
 _EVIDENCE = (Outcome.FORK, Outcome.ROLLBACK, Outcome.INCONSISTENT)
 

@@ -448,7 +448,7 @@ class Guard:
         positions, number = self._positions, opened.number
         assert positions is not None
         page, stream = page_of(opened.key, opened.epoch, opened.source, job.subject)
-        # Functions that are defined here would be more objects for the garbage collector to look at.
+        # Use partials, because closures would create more objects for the garbage collector to scan.
         done = partial(positions.complete, consumer, page, stream, number, job.sequence)
         judged = partial(self._judged, consumer, opened.source, job, done, then)
         positions.judge(consumer, PendingDelivery(page, stream, number, job, opened.issued_us, judged))

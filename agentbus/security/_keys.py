@@ -6,7 +6,7 @@ Only `reveal_seed` returns the secret.
 Reference: nats-architecture-and-design, ADR-14 (JWT libraries and NKEYs); RFC 8032.
 """
 
-# nkeys leaves its types open.
+# nkeys has no type annotations.
 # pyright: reportUnknownMemberType=false
 
 from __future__ import annotations

@@ -50,10 +50,10 @@ class ClaimVerdict(Enum):
 
 
 class Claims:
-    """One node's claims of one stream, at one consumer.
+    """One node's claims on the events of one stream, at one consumer.
 
     Attributes:
-        open: The numbers that are claimed and not completed, each with its place.
+        open: Maps each claimed but uncompleted number to its place in the log.
     """
 
     __slots__ = ("_window", "open")

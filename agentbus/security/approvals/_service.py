@@ -85,7 +85,7 @@ class Approvals(Agent):
         return lambda: self._withdraw(id)
 
     async def keep_asking(self, question: Question, call: str, asked: Callable[[], object]) -> None:
-        """Waits for a person, or finds the answer that was given meanwhile; see `agentbus.approvals.KeepingDesk`."""
+        """Wait for a person, or find an answer that was given meanwhile. See `agentbus.approvals.KeepingDesk`."""
         ctx, keeper = self._opened(question)
         place, id = keeper.shelf.reserve(call), ""  # noqa: A001
         answered: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()

@@ -14,10 +14,10 @@ class Seat:
     """One enrolled identity in a voter set.
 
     Attributes:
-        key: Its Ed25519 public key, 32 bytes.
-        node: Its node's name.
-        sponsor: Its sponsor's key; empty for none.
-        votes: Whether it has its one vote.
+        key: The identity's Ed25519 public key, 32 bytes.
+        node: The name of its node.
+        sponsor: The sponsor's key, or empty.
+        votes: Whether the identity has a vote.
     """
 
     key: bytes

@@ -53,11 +53,11 @@ class Register:
         return tuple(member for _, member in sorted({**lapsed, **self._members}.items()))
 
     def member(self, key: bytes) -> Member | None:
-        """The member with that key."""
+        """Return the member with this key, or None."""
         return self._members.get(key)
 
     def holder(self, node: str) -> Member | None:
-        """The member with that node name."""
+        """Return the member with this node name, or None."""
         return next((member for member in self._members.values() if member.node == node), None)
 
     def check(self, key: bytes, node: str, now: float) -> None:

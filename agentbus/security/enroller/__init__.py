@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from ._service import Enroller
 else:
+    # Every identity imports modules of this package, but must not need the optional package `cryptography`.
     from ..._lazy import lazy_exports
 
     __getattr__ = lazy_exports(__name__, {"agentbus.security.enroller._service": ("Enroller",)})

@@ -39,7 +39,7 @@ from ._codec import signed_part
 from ._model import NEWCOMER, RENEWAL, Request
 
 RESERVED = ("enroller", "joiner")
-"""Names that belong to the realm."""
+"""The names that the realm's own identities use."""
 TOKEN = b"agentbus token v1\0"
 MAX_REMEMBERED = 100_000
 

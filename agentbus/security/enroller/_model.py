@@ -15,13 +15,13 @@ NEWCOMER, RENEWAL = "newcomer", "renewal"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wish:
-    """A request for an enrolment.
+    """The signed body of an enrolment request.
 
     Attributes:
-        wanted: The node, role, agents and jobs that it asks for.
+        wanted: The requested node, role, agents and jobs.
         realm: The realm's name.
-        asked_s: The time of the request, seconds since 1970, by the requester's clock.
-        valid_s: The validity that it asks for, in seconds; 0: the longest that the enroller gives.
+        asked_s: The time of the request by the requester's clock, in seconds since 1970.
+        valid_s: The requested validity in seconds. With 0, the enroller grants its maximum.
         nonce: 16 random bytes.
     """
 
@@ -34,13 +34,13 @@ class Wish:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proofs:
-    """A newcomer's proofs, each about its application.
+    """A newcomer's proofs, which all refer to its application.
 
     Attributes:
-        join: The proof that it knows the join key, by `join_proof`.
-        vouchers: Members' signatures; the first is the sponsor's.
-        solution: A puzzle's solution.
-        token: The public half of a one-time token, and its signature.
+        join: The result of `join_proof`, which proves knowledge of the join key.
+        vouchers: Members' signatures. The first signer is the sponsor.
+        solution: The solution of a puzzle.
+        token: The public key of a one-time token, and the token's signature.
     """
 
     join: bytes = field(default=b"", repr=False)

@@ -181,7 +181,7 @@ class Enroller(Agent):
 
     @every(CONTENT_S)
     async def make_content_stream(self, ctx: Context) -> None:
-        """Creates the stream of large durable events, or changes it, where that has failed before."""
+        """Retry creating or updating the stream for large durable events, if that has failed before."""
         if not self._has_content:
             await self._ensure_content(ctx)
 
@@ -199,7 +199,7 @@ class Enroller(Agent):
         try:
             await ctx.transport.ensure_stream(content_spec(self._state.public.realm, self._limits()))
             self._has_content = True
-        except (Unauthorized, StorageFailed) as error:  # everything else works without it
+        except (Unauthorized, StorageFailed) as error:  # Everything else works without this stream.
             if not self._told:
                 remedy = "run agentbus realm push if an older version created the realm, or give its streams more space"
                 ctx.log.warning(
@@ -259,7 +259,7 @@ class Enroller(Agent):
         self._newest = books.signed
 
     def _register(self, books: RegistryFile, standing: RealmSnapshot) -> Register:
-        """The register of the file's members, without revoked ones."""
+        """Build the register from the file's members, leaving out revoked members."""
         realm = self._state.public.realm
         last = own_set(books.signed, realm)
         members = [
@@ -295,7 +295,7 @@ class Enroller(Agent):
         except (ConfigurationError, Unauthorized) as error:
             raise Refused(f"the enroller's folder can't be used: {error}") from None
         public, layout = self._state.public, self._state.layout
-        if self._follows_terms:  # the operator may have added a ledger
+        if self._follows_terms:  # The operator may have added a ledger.
             self._desk.terms = EnrolmentTerms(reserved=frozenset((*RESERVED, *layout.escrows, *layout.former_escrows)))
         if claims["iss"] != public.operator or claims["sub"] != public.account:
             raise Refused("the enroller's account.jwt was not signed by its realm's operator")

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from ._permissions import Layout
     from ._server_process import serve_realm
 else:
+    # Every identity imports modules of this package, but must not need the optional package `cryptography`.
     from ..._lazy import lazy_exports
 
     __getattr__ = lazy_exports(

@@ -1,4 +1,4 @@
-"""A realm's certificates: its own authority, and the servers' certificate. ECDSA on P-256, as in TLS 1.3."""
+"""Create a realm's certificate authority and its servers' TLS certificate, with ECDSA keys on P-256."""
 
 from __future__ import annotations
 

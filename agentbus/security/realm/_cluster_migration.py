@@ -102,7 +102,7 @@ async def move_data(move: MigrationPlan) -> list[str]:
         for folder in move.folders:
             shutil.rmtree(folder / NEW, ignore_errors=True)
         raise
-    # The old data leaves its place first. If the command is killed here, `put_back` finds it and undoes the rest.
+    # Move the old data away first. If the command is killed here, `put_back` finds that data and restores it.
     (first / DATA).rename(first / BEFORE)
     for folder in move.folders:
         (folder / NEW).rename(folder / DATA)
@@ -326,7 +326,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
     try:
         realm.grow(servers, hosts, now_s, listen=listen)
     except BaseException:
-        if read_state(realm.folder).servers == 1:  # no server has run on the moved data
+        if read_state(realm.folder).servers == 1:  # No server has run on the migrated data.
             write_secret(path, text)
             if (move.folders[0] / BEFORE).exists():
                 shutil.rmtree(move.folders[0] / DATA, ignore_errors=True)

@@ -230,7 +230,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
 
 
 def _withdrawn(layout: Layout) -> tuple[str, ...]:
-    """Subjects of removed jobs and ledgers. The template variables would still allow them to nodes enrolled before."""
+    """Return the subjects of removed jobs and ledgers, which the templates would still allow to older enrolments."""
     realm = layout.realm
     found: list[str] = []
     buckets = [*map(leases_of, layout.former_jobs), *map(bucket_of, layout.former_escrows)]

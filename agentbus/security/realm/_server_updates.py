@@ -218,7 +218,7 @@ async def _asked(
 
 
 class Drift(NamedTuple):
-    """One difference. An empty remedy means that a push removes the difference."""
+    """A difference between a running server and the realm's folder. An empty remedy means that a push removes it."""
 
     kind: str
     problem: str

@@ -147,8 +147,8 @@ class _Record:
     """The counters of one key.
 
     Attributes:
-        counts: By kind and topic.
-        interval: The number of the interval to which they have decayed.
+        counts: The counts, by kind and topic.
+        interval: The number of the interval up to which the counts have been decayed.
     """
 
     __slots__ = ("counts", "interval", "level", "sponsor")
@@ -219,7 +219,7 @@ class Scores:
     # -- queries -------------------------------------------------------------------------------------------------------
 
     def score(self, key: bytes, now: float) -> float:
-        """The key's score now."""
+        """Return the key's current score."""
         record = self._records.get(key)
         if record is None:
             return 0.0

@@ -129,7 +129,7 @@ class Scorekeeper(Agent):
         return seat.key if seat else None
 
     def _look(self, now: float) -> None:
-        """Takes over the members of the newest voter set."""
+        """Update the scored members from the newest voter set."""
         epoch = self._electorate.epoch if self._electorate else None
         if epoch is None or epoch.number == self._epoch:
             return

@@ -12,9 +12,9 @@ class Epoch:
 
     Attributes:
         group: The group's name.
-        number: Grows with each epoch.
-        members: Their Ed25519 public keys.
-        key: 32 random bytes; never shown.
+        number: The version number, which increases with each epoch.
+        members: The members' Ed25519 public keys.
+        key: 32 random bytes, which never appear in the `repr`.
     """
 
     group: str
