@@ -333,7 +333,7 @@ async def writes_nonsense(sim: Simulation) -> None:
         with pytest.raises(kind):
             ann.notes.put(key, value)
     for amount in (1.0, True, "1"):
-        with pytest.raises(TypeError, match="whole number"):
+        with pytest.raises(TypeError, match="not an integer"):
             ann.notes.add("n", amount)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="counter"):
         ann.notes.add("", 1)

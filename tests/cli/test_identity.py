@@ -113,7 +113,7 @@ def test_a_key_is_made_shown_and_enrolled_by_hand(
     shown = told(capsys)
     assert (shown["key"], shown["node"], shown["role"], shown["agents"]) == (public, "hall", "agent", ["door", "gate"])
     assert Credentials.load(file).enrolled.names == ("door", "gate")
-    assert "is there already" in failure(capsys, "identity", "new", str(key))
+    assert "already exists" in failure(capsys, "identity", "new", str(key))
 
 
 def test_revoking_by_file_and_by_key(realm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -376,7 +376,7 @@ def test_by_hand_and_by_a_token_there_is_no_more_than_the_realm_has(
 ) -> None:
     for act in (["realm", "token", realm, str(tmp_path / "t")], ["identity", "enroll", str(tmp_path / "t"),
                 "--realm-dir", realm]):  # fmt: skip
-        assert "no role 'king': there is agent" in failure(capsys, *act, "--node", "x", "--role", "king")
+        assert "no role 'king': the roles are agent" in failure(capsys, *act, "--node", "x", "--role", "king")
         assert "has no job 'nothing'" in failure(capsys, *act, "--node", "x", "--job", "nothing")
     assert not (tmp_path / "t").exists()
 

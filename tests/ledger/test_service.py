@@ -358,7 +358,7 @@ def test_a_log_that_is_behind_says_what_it_could_not_take() -> None:
                 refused += 1
             await sim.sleep(0.05)
         assert refused == log.lost > 0
-        assert any("not taken" in line["event"] for line in sim.logs)
+        assert any("were dropped" in line["event"] for line in sim.logs)
         await sim.restart("broker")
         await log.durable()
         await sim.sleep(2.0)

@@ -79,7 +79,7 @@ def test_a_set_of_another_realm_or_issuer_is_refused() -> None:
 @pytest.mark.parametrize(
     ("wrong", "why"),
     [
-        ({"number": 0}, "number from 1"),
+        ({"number": 0}, "number must be at least 1"),
         ({"previous": b"short"}, "digest"),
         ({"seats": tuple(reversed(seats(1, 2)))}, "ordered by key"),
         ({"seats": (*seats(1), *seats(1))}, "ordered by key"),

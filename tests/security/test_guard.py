@@ -106,7 +106,7 @@ def test_an_answer_goes_to_who_has_asked_and_to_nobody_else() -> None:
     for inbox, another in ((reply, True), ("city.in.c.1_1_1", False)):
         sent = spy.seal(b"body", subject=ASK, reply=inbox, source="spy", epoch=1, durable=False)
         if another:
-            with pytest.raises(Unauthorized, match="another's"):
+            with pytest.raises(Unauthorized, match="not in its own inbox"):
                 by.open(sent, subject=ASK, reply=inbox, ear="", durable=False)
         else:
             assert by.open(sent, subject=ASK, reply=inbox, ear="", durable=False)[0] == b"body"

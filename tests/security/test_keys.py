@@ -79,7 +79,7 @@ def test_files_are_private_and_never_overwritten(tmp_path: Path) -> None:
     pair.save(path)
     assert path.stat().st_mode & 0o777 == 0o600
     assert KeyPair.load(path) == pair
-    with pytest.raises(ConfigurationError, match="not overwritten"):
+    with pytest.raises(ConfigurationError, match="never overwritten"):
         KeyPair.create().save(path)
     path.chmod(0o640)
     with pytest.raises(ConfigurationError, match=f"chmod 600 {path}"):

@@ -205,7 +205,7 @@ def test_a_desk_that_has_gone_lets_nothing_through() -> None:
         waits = asyncio.create_task(client.request(Reading(celsius=5), TargetReply, to="till", timeout_s=60))
         await sim.sleep(1)
         await shop.remove("approvals")
-        with pytest.raises(Busy, match="has been closed"):
+        with pytest.raises(Busy, match="was closed"):
             await waits
         with pytest.raises(Busy, match="is closed"):
             await client.request(Reading(celsius=5), TargetReply, to="till", timeout_s=60)

@@ -201,7 +201,7 @@ def test_a_request_that_was_made_before() -> None:
 
 @pytest.mark.parametrize("late_s", [-100, 100, 10**6])
 def test_a_request_of_another_time(late_s: int) -> None:
-    with pytest.raises(Refused, match="set the clocks"):
+    with pytest.raises(Refused, match="Set the clocks"):
         Office().join(now_s=NOW + late_s)
 
 
@@ -455,7 +455,7 @@ def test_books_that_another_process_has_are_waited_for_and_then_busy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(books_module, "LOCK_S", 0.02)
-    with open_books(tmp_path), pytest.raises(Busy, match="try again"), open_books(tmp_path):
+    with open_books(tmp_path), pytest.raises(Busy, match="Try again"), open_books(tmp_path):
         raise AssertionError("two have them")
 
 

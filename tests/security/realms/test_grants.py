@@ -109,7 +109,7 @@ async def test_an_enroller_that_is_behind_the_operator_is_not_followed(realm: Re
     jwt = realm.rotate("agent", now + 5)
     newer = await taken(granting(realm, credentials, jwt), credentials)
     assert newer.realm.issued_s == now + 5
-    with pytest.raises(Unauthorized, match="5 s older than what is known"):
+    with pytest.raises(Unauthorized, match="5 s older than the known account"):
         await taken(before, newer)
 
 

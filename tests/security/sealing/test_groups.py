@@ -147,7 +147,7 @@ def test_members_read_it_and_know_which_member_it_was() -> None:
     assert unseal_in_group(sealed, Reading, first, context="plan") == SECRET
     with pytest.raises(Unauthorized, match="context"):
         unseal_in_group(sealed, Reading, first)
-    with pytest.raises(Unauthorized, match="no member"):
+    with pytest.raises(Unauthorized, match="not a member"):
         seal_for_group(SECRET, epoch=first, sender=CARL)
     # Bert has the key, and still can't speak as Anna
     forged = seal_for_group(SECRET, epoch=first, sender=BERT)
@@ -156,7 +156,7 @@ def test_members_read_it_and_know_which_member_it_was() -> None:
         unseal_in_group(forged, Reading, first)
     # somebody got hold of the key, and is no member
     outside = seal_for_group(SECRET, epoch=epoch(1, ANNA, BERT, CARL), sender=CARL)
-    with pytest.raises(Unauthorized, match="no member"):
+    with pytest.raises(Unauthorized, match="not a member"):
         unseal_in_group(outside, Reading, first)
 
 
