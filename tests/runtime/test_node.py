@@ -70,7 +70,7 @@ async def test_a_realm_is_a_network_of_its_own(url: str) -> None:
 async def test_two_agents_of_one_name_on_one_node_are_refused(url: str) -> None:
     agent = Thermostat()
     async with Node(url, agents=[agent]) as node:
-        with pytest.raises(AgentExists, match="hosts an agent 'thermostat' already. Pass another name="):
+        with pytest.raises(AgentExists, match=r"hosts an agent 'thermostat' already. Pass another name="):
             await node.add(Thermostat())
         with pytest.raises(AgentExists, match="Create one for each name"):
             await node.add(agent, name="other")

@@ -80,7 +80,7 @@ def test_a_node_whose_loop_has_ended_says_so(url: str) -> None:
     node = asyncio.run(begin())
 
     async def speak() -> None:
-        with pytest.raises(Closed, match="start a node in this one"):
+        with pytest.raises(Closed, match="Start a node in this loop"):
             await node.publish(StringValue())
 
     asyncio.run(speak())

@@ -333,7 +333,7 @@ async def test_a_requester_without_signs_of_a_generator_gets_an_error_that_helps
         await until(lambda: heard)
         frame = decode_frame(heard[0].body[2:])
         assert (frame.type, frame.answers) == ("agentbus.wire.v1.Failure", [1])
-        assert b"with the present release of agentbus" in frame.payloads[0]
+        assert b"with a current version of agentbus" in frame.payloads[0]
 
 
 def test_an_agent_that_gives_no_signs_has_five_seconds_for_its_answer() -> None:
