@@ -128,8 +128,7 @@ def check_terms(terms: dict[str, Any], award: AwardRule | None) -> None:
 
 def names_stream(error: AgentBusError) -> bool:
     """Whether an agent refused a request because it streams its reply."""
-    # Older nodes do not send `needs_stream`, only these words.
-    return isinstance(error, SchemaMismatch) and (error.needs_stream or "ask it by `stream`" in str(error))
+    return isinstance(error, SchemaMismatch) and error.needs_stream
 
 
 def pair_of(what: object, reply: object, verb: str = "request") -> tuple[Message, type[Message]]:

@@ -99,7 +99,7 @@ class _ReplyStream(Generic[R]):
     if not TYPE_CHECKING:  # type checkers already report such an `await`
 
         def __await__(self) -> NoReturn:
-            raise DefinitionError(f"a streaming reply cannot be awaited. Read it inside `{self._written}`")
+            raise DefinitionError(f"a streaming reply cannot be awaited: write `{self._written}`, and read it there")
 
     @property
     def id(self) -> str:

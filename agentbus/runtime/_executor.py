@@ -32,38 +32,6 @@ from ._worker_process import WorkerProcess, packed
 from ._worker_process_main import Result, result_of
 
 
-class ExecutorRegistry:
-    """The executors of one node's agents. An executor outlives a removed agent, because its functions may still run.
-
-    Args:
-        bus: the node's bus. See `Bus.shared`.
-
-    Attributes:
-        by_agent: the executors of the agents that have used `Context.work`.
-    """
-
-    def __init__(self, bus: Any) -> None:
-        self._bus = bus
-        self.by_agent: dict[str, Executor] = {}
-
-    def of(self, agent: str) -> Executor:
-        """Returns the executor of the named agent, and creates it on first use."""
-        found = self.by_agent.get(agent)
-        if found is None:
-            found = self.by_agent[agent] = Executor(agent, self._bus.loop)
-        return found
-
-    def running(self, agent: str) -> list[RunningCall]:
-        """The functions that run for that agent now."""
-        found = self.by_agent.get(agent)
-        return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
-
-    def close(self, agent: str) -> None:
-        """Ends the idle worker processes of the named agent."""
-        if agent in self.by_agent:
-            self.by_agent[agent].close()
-
-
 MAX_IDLE_THREADS = 16
 """The largest number of idle threads that are kept for reuse."""
 
@@ -320,6 +288,40 @@ class Executor:
         """Ends the idle processes. Running functions continue."""
         while self._idle:
             self._idle.pop().let_go()
+
+
+class ExecutorRegistry:
+    """The executors of one node's agents. An executor outlives a removed agent, because its functions may still run.
+
+    Args:
+        bus: the node's bus. See `Bus.shared`.
+
+    Attributes:
+        by_agent: the executors of the agents that have used `Context.work`.
+    """
+
+    def __init__(self, bus: Any) -> None:
+        self._bus = bus
+        self.by_agent: dict[str, Executor] = {}
+
+    def of(self, agent: str) -> Executor:
+        """Returns the executor of the named agent, and creates it on first use."""
+        found = self.by_agent.get(agent)
+        if found is None:
+            found = self.by_agent[agent] = Executor(agent, self._bus.loop)
+        return found
+
+    def running(self, agent: str) -> list[RunningCall]:
+        """The functions that run for that agent now."""
+        found = self.by_agent.get(agent)
+        return [] if found is None else [call for call in found.running.values() if not call.ended.done()]
+
+    def close(self, agent: str) -> None:
+        """Ends the idle worker processes of the named agent."""
+        if agent in self.by_agent:
+            self.by_agent[agent].close()
+
+
 
 
 def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], process: bool) -> Result:

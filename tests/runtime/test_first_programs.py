@@ -215,6 +215,29 @@ run(Brief(), url="memory://")
 """
 
 
+GREETER = """
+from google.protobuf.wrappers_pb2 import StringValue
+from agentbus import Agent, rpc, run
+
+class Greeter(Agent):
+    @rpc(StringValue, StringValue)
+    async def greet(self, name, ctx):
+        return name
+
+run(Greeter(), url="memory://", realm="shop")
+"""
+
+
+def test_run_logs_how_to_call_its_agent() -> None:
+    with subprocess.Popen([sys.executable, "-c", GREETER], stderr=subprocess.PIPE, text=True) as program:
+        try:
+            line = next(line for line in program.stderr if "agent ready" in line)
+        finally:
+            program.terminate()
+            program.communicate(timeout=60)
+    assert "agentbus call greeter greet JSON --realm shop --url memory://" in line
+
+
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-", "close"])
 def test_a_program_starts_and_ends_without_standard_files(closed: str) -> None:
     ended = subprocess.run(

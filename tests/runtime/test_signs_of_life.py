@@ -15,6 +15,7 @@ from agentbus.membership import Membership, local
 from agentbus.messaging._accepted_requests import BEAT_S, FIRST_S, PendingRequests
 from agentbus.messaging._serialization import PLAIN, Frame, RequestOptions, Signs, decode_frame, encode_frame, full_name
 from agentbus.testing import Simulation
+from agentbus.wire.v1.failure_pb2 import Failure
 from tests.waiting import until
 from tests.wire import framed, wire
 
@@ -333,7 +334,8 @@ async def test_a_requester_without_signs_of_a_generator_gets_an_error_that_helps
         await until(lambda: heard)
         frame = decode_frame(heard[0].body[2:])
         assert (frame.type, frame.answers) == ("agentbus.wire.v1.Failure", [1])
-        assert b"with a current version of agentbus" in frame.payloads[0]
+        assert b"ask it by `stream`" in frame.payloads[0]  # older callers look for these words
+        assert Failure.FromString(frame.payloads[0]).needs_stream
 
 
 def test_an_agent_that_gives_no_signs_has_five_seconds_for_its_answer() -> None:
