@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol, runtime_checkable
 
-from . import _late as late
+from . import _upward as upward
 from .errors import AgentBusError, DefinitionError, said
 
 __all__ = ["ApprovalDesk", "KeepingDesk", "Question", "Settle", "two_of"]
@@ -45,7 +45,7 @@ def names_of(approval: str) -> tuple[str, ...]:
     return tuple(names) if first == TWO_OF and names else (approval,)
 
 
-def asks_for(when: Callable[[Any], object] | None, call: object, log: late.FilteringBoundLogger) -> bool:
+def asks_for(when: Callable[[Any], object] | None, call: object, log: upward.FilteringBoundLogger) -> bool:
     """Whether a call needs approval. It always does if there is no `when` predicate, or if the predicate raises."""
     if when is None:
         return True

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import agentbus
-from agentbus import _late
+from agentbus import _upward
 
 SOURCE = Path(agentbus.__file__)
 
@@ -33,13 +33,13 @@ def test_all_is_what_there_is_and_what_checkers_see() -> None:
         assert getattr(agentbus, name) is getattr(importlib.import_module(module, "agentbus"), name)
 
 
-def test_a_late_type_is_the_one_that_checkers_see() -> None:
-    told = imported_for_checkers(Path(_late.__file__))
-    assert sorted(told) == sorted(name for names in _late._EXPORTS.values() for name in names)
+def test_an_upward_name_is_the_one_that_checkers_see() -> None:
+    told = imported_for_checkers(Path(_upward.__file__))
+    assert sorted(told) == sorted(name for names in _upward._EXPORTS.values() for name in names)
     for name, module in told.items():
-        assert getattr(_late, name) is getattr(importlib.import_module(module, "agentbus"), name)
+        assert getattr(_upward, name) is getattr(importlib.import_module(module, "agentbus"), name)
     with pytest.raises(AttributeError, match="no attribute 'Thermostat'"):
-        getattr(_late, "Thermostat")  # noqa: B009 - checkers know that it is not there
+        getattr(_upward, "Thermostat")  # noqa: B009 - checkers know that it is not there
 
 
 def test_hints_can_be_read_without_the_extras_that_they_name() -> None:

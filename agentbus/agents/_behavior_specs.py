@@ -8,7 +8,7 @@ from typing import Any, Generic, Literal, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from .._backoff import backoff_s
 from .._subjects import ALL
 from ..errors import DefinitionError
@@ -57,12 +57,12 @@ class Backoff:
         return backoff_s(min(attempt - 1, 64), self.first_s, self.max_s, factor=self.factor)
 
 
-def wrappers(given: object, where: str) -> tuple[late.Middleware, ...]:
+def wrappers(given: object, where: str) -> tuple[upward.Middleware, ...]:
     """Validates a `middleware=` argument. Raises `DefinitionError` unless it is a collection of functions."""
     if callable(given) or not isinstance(given, Iterable):
         name = getattr(given, "__name__", "...")
         raise DefinitionError(f"{where}: middleware={name} must be a collection: write middleware=({name},)")
-    found = tuple(cast("Iterable[late.Middleware]", given))
+    found = tuple(cast("Iterable[upward.Middleware]", given))
     for each in found:
         if not callable(each):
             raise DefinitionError(
@@ -93,7 +93,7 @@ class Spec:
     mailbox: int = MAILBOX
     mailbox_bytes: int = MAILBOX_BYTES
     overflow: Overflow = "reject"
-    middleware: tuple[late.Middleware, ...] = ()
+    middleware: tuple[upward.Middleware, ...] = ()
     rate: Rate | None = None
     unsigned: Unsigned = "refuse"
 
@@ -160,7 +160,7 @@ class PolicySpec(RpcSpec):
     """
 
     weight: float | Callable[[Any], float]
-    strategy: late.Strategy
+    strategy: upward.Strategy
     shares: bool | None = None
     cost: str = ""
 

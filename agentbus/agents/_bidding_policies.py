@@ -27,7 +27,7 @@ from typing import Any, Literal, NamedTuple, Protocol, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from ..bidding._contract_net import Terms, invalid
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, said
 from ..limits import Rate
@@ -278,7 +278,7 @@ def cooperative(
     concurrency: int = 1,
     mailbox: int = MAILBOX,
     overflow: Literal["reject", "drop_oldest"] = "reject",
-    middleware: tuple[late.Middleware, ...] = (),
+    middleware: tuple[upward.Middleware, ...] = (),
     rate: Rate | None = None,
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
@@ -327,7 +327,7 @@ def competitive(
     concurrency: int = 1,
     mailbox: int = MAILBOX,
     overflow: Literal["reject", "drop_oldest"] = "reject",
-    middleware: tuple[late.Middleware, ...] = (),
+    middleware: tuple[upward.Middleware, ...] = (),
     rate: Rate | None = None,
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,
@@ -376,7 +376,7 @@ def hybrid(
     concurrency: int = 1,
     mailbox: int = MAILBOX,
     overflow: Literal["reject", "drop_oldest"] = "reject",
-    middleware: tuple[late.Middleware, ...] = (),
+    middleware: tuple[upward.Middleware, ...] = (),
     rate: Rate | None = None,
     approval: str = "",
     join: Callable[[Sequence[R]], R] | None = None,

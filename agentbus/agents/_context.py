@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from inspect import isawaitable
 from typing import Any, TypeVar
 
-from .. import _late as late
+from .. import _upward as upward
 from ..bidding._contracts import ActiveContract, Contract
 from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
@@ -235,7 +235,7 @@ class Context(Speaker):
         return self._host.rng
 
     @property
-    def log(self) -> late.FilteringBoundLogger:
+    def log(self) -> upward.FilteringBoundLogger:
         """A structlog-style logger that is bound to the realm, the node, the agent and the message id."""
         message_id = self.message_id
         return self._host.log.bind(message_id=message_id) if message_id else self._host.log
@@ -272,16 +272,16 @@ class Context(Speaker):
         return self._host.content
 
     def session(
-        self, name: str, *, limit: int | None = None, overflow: late.Overflow = "summarize"
-    ) -> AbstractAsyncContextManager[late.Session]:
+        self, name: str, *, limit: int | None = None, overflow: upward.Overflow = "summarize"
+    ) -> AbstractAsyncContextManager[upward.Session]:
         """Opens or continues a conversation of this agent. See `agentbus.conversations.session`."""
-        return late.session(self, name, limit=limit, overflow=overflow)
+        return upward.session(self, name, limit=limit, overflow=overflow)
 
     def tools(self, wanted: str = "") -> Sequence[late.ToolQuery]:
         """Selects the tools of other agents by name, tag or description, for ``Model.talk(tools=[...])``. The search is
         repeated in each turn.
         """
-        return late.wanted(self, wanted)
+        return upward.wanted(self, wanted)
 
     def statistics(self) -> NodeStatistics:
         """Returns the current counters of the node and all its agents."""
@@ -364,7 +364,7 @@ class Context(Speaker):
     def _peers(self) -> PeerView:
         return self._host.peers
 
-    def _logger(self) -> late.FilteringBoundLogger:
+    def _logger(self) -> upward.FilteringBoundLogger:
         return self._host.log
 
     def _cause(self) -> tuple[int, Cause | str]:

@@ -12,7 +12,7 @@ from typing import Any, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from .._subjects import ALL, check_topic
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
@@ -57,10 +57,10 @@ A = TypeVar("A")
 T = TypeVar("T", bound=Message)
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
-S = TypeVar("S", bound=Callable[[Any, "late.Context"], AsyncIterator[None] | Coroutine[Any, Any, None]])
+S = TypeVar("S", bound=Callable[[Any, "upward.Context"], AsyncIterator[None] | Coroutine[Any, Any, None]])
 
-Hear = Callable[[A, T, "late.Context"], Coroutine[Any, Any, None]]
-Tick = Callable[[A, "late.Context"], Coroutine[Any, Any, None]]
+Hear = Callable[[A, T, "upward.Context"], Coroutine[Any, Any, None]]
+Tick = Callable[[A, "upward.Context"], Coroutine[Any, Any, None]]
 
 
 @written("@on(MessageType)")
@@ -77,7 +77,7 @@ def on(
     max_deliver: int | None = None,
     ack_wait_s: float = 30.0,
     backoff: Backoff | None = None,
-    middleware: tuple[late.Middleware, ...] = (),
+    middleware: tuple[upward.Middleware, ...] = (),
     rate: Rate | None = None,
     unsigned: Unsigned = "refuse",
 ) -> Callable[[Hear[A, T]], Hear[A, T]]:
@@ -174,7 +174,7 @@ def rpc(
     mailbox: int = MAILBOX,
     mailbox_bytes: int = MAILBOX_BYTES,
     overflow: Literal["reject", "drop_oldest"] = "reject",
-    middleware: tuple[late.Middleware, ...] = (),
+    middleware: tuple[upward.Middleware, ...] = (),
     rate: Rate | None = None,
     unsigned: Unsigned = "refuse",
     approval: str = "",
@@ -268,7 +268,7 @@ def rpc(
             durable=bool(durable),
         )
         if durable:
-            return late.DurableRpc(function, spec, request, reply, durable)
+            return upward.DurableRpc(function, spec, request, reply, durable)
         return Rpc(function, spec, request, reply)
 
     return mark

@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar, cast, overload
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from ..errors import DefinitionError
 from ..messaging._serialization import full_name
 from ._behavior_specs import (
@@ -32,7 +32,7 @@ A = TypeVar("A")
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
-Answer = Callable[[A, Q, "late.Context"], Coroutine[Any, Any, R] | AsyncIterator[R]]
+Answer = Callable[[A, Q, "upward.Context"], Coroutine[Any, Any, R] | AsyncIterator[R]]
 
 MARK = "__agentbus__"
 """The method attribute that holds the method's specs."""
@@ -57,7 +57,7 @@ class Rpc(Generic[Q, R]):
     @overload
     def __get__(self, obj: None, owner: type) -> Endpoint[Q, R]: ...
     @overload
-    def __get__(self, obj: object, owner: type) -> Callable[[Q, late.Context], Coroutine[Any, Any, R]]: ...
+    def __get__(self, obj: object, owner: type) -> Callable[[Q, upward.Context], Coroutine[Any, Any, R]]: ...
     def __get__(self, obj: object, owner: type) -> Any:
         if obj is None:
             return self.endpoint

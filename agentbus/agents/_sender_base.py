@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from .._subjects import check_name
 from ..errors import AgentBusError, DeadlineExceeded
 from ..messaging._batching import MessageBatch
@@ -77,7 +77,7 @@ class Sender(ABC):
         """The agents that are known to be alive."""
 
     @abstractmethod
-    def _logger(self) -> late.FilteringBoundLogger:
+    def _logger(self) -> upward.FilteringBoundLogger:
         """The logger for bidding decisions."""
 
     def _cause(self) -> tuple[int, Cause | str]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
-from .. import _late as late
+from .. import _upward as upward
 from ..errors import ConfigurationError
 from ._config import AggregationConfig
 from ._mass_accounting import MassAccounts, PeerAccount
@@ -61,7 +61,7 @@ class Aggregation:
         rounds: The number of rounds that this node has made in the current epoch.
     """
 
-    def __init__(self, name: str, life: int, config: AggregationConfig, rng: late.Random, now: float) -> None:
+    def __init__(self, name: str, life: int, config: AggregationConfig, rng: upward.Random, now: float) -> None:
         self.name = name
         self.life = life
         self.config = config

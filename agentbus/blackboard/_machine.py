@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import partial
 
-from .. import _late as late
+from .. import _upward as upward
 from ..errors import BoardFull
 from ._config import BlackboardConfig
 from ._crdt import BUCKETS, MAX_WHOLE, Board, HybridClock, Id, Item, Note, Tally
@@ -53,7 +53,7 @@ class Gossip:
         refused_full: The number of received items for which the board had no space.
     """
 
-    def __init__(self, node: str, life: int, config: BlackboardConfig, rng: late.Random, now: float) -> None:
+    def __init__(self, node: str, life: int, config: BlackboardConfig, rng: upward.Random, now: float) -> None:
         self.node = node
         self.life = life
         self.config = config

@@ -31,7 +31,7 @@ import heapq
 from itertools import count
 from math import inf
 
-from .. import _late as late
+from .. import _upward as upward
 from .._backoff import backoff_s
 from ._config import MembershipConfig
 from ._member_states import MemberStates
@@ -62,7 +62,7 @@ class Swim:
         name: str,
         epoch: int,
         config: MembershipConfig,
-        rng: late.Random,
+        rng: upward.Random,
         now: float,
         agents: tuple[AgentEntry, ...] = (),
     ) -> None:

@@ -19,7 +19,7 @@ from typing import Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from .. import _late as late
+from .. import _upward as upward
 from ..errors import (
     AgentBusError,
     Busy,
@@ -294,7 +294,7 @@ def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> boo
         return True
     if responder.turn is None or call.future.done() or not _is_interruption(error):
         return False
-    reading = late.read_on(call, responder, error)
+    reading = upward.read_on(call, responder, error)
     task = responder.resumed = call.future.get_loop().create_task(reading, name=f"resume turn {responder.turn.id}")
     call.future.add_done_callback(lambda _: task.cancel())
     return True

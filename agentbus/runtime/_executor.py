@@ -31,7 +31,6 @@ from ..errors import Busy, DefinitionError
 from ._worker_process import WorkerProcess, packed
 from ._worker_process_main import Result, result_of
 
-
 MAX_IDLE_THREADS = 16
 """The largest number of idle threads that are kept for reuse."""
 
@@ -320,8 +319,6 @@ class ExecutorRegistry:
         """Ends the idle worker processes of the named agent."""
         if agent in self.by_agent:
             self.by_agent[agent].close()
-
-
 
 
 def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], process: bool) -> Result:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from .. import _late as late
+from .. import _upward as upward
 from ..errors import AgentBusError, Busy, said
 from ..messaging._accepted_requests import HandlerTask
 from ..messaging._inbound_message import Inbound
@@ -148,7 +148,7 @@ class RealmKeys(NodeKeys):
     def __init__(self, worker: RequestWorker) -> None:
         super().__init__(worker, self._opened)
         host, spec = worker.host, worker.spec
-        self._locks: Locks = late.RealmLocks(host.port.bus, host.name, full_name(spec.type))
+        self._locks: Locks = upward.RealmLocks(host.port.bus, host.name, full_name(spec.type))
         self._room = asyncio.Semaphore(spec.concurrency + CONTENDED)
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._admitted: dict[Hashable, _AdmittedRequest] = {}

@@ -22,7 +22,7 @@ from typing import Self, TypeVar
 
 from google.protobuf.message import Message
 
-from .. import _late as late
+from .. import _upward as upward
 from .._subjects import Subjects, check_name
 from .._validation import check_duration
 from ..agents._agent import Agent, in_kebab_case
@@ -171,7 +171,7 @@ class Node(Speaker):
         )
         self.connections = 0
         self._agents = agents
-        self._log: late.FilteringBoundLogger | None = None
+        self._log: upward.FilteringBoundLogger | None = None
         self._course = NodeState(self.name, self._stop)
         self._returned = False  # whether a background task has returned
 
@@ -381,7 +381,7 @@ class Node(Speaker):
         Raises:
             TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
         """
-        return late.follow(self._port(), turn, reply, after)
+        return upward.follow(self._port(), turn, reply, after)
 
     async def cancel(self, turn: str) -> None:
         """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
@@ -393,7 +393,7 @@ class Node(Speaker):
             TurnNotFound: the turn has not started, or ended more than an hour ago.
             NoResponders: no node hosts its agent now.
         """
-        await late.cancel(self, self._port(), turn)
+        await upward.cancel(self, self._port(), turn)
 
     @property
     def content(self) -> Content:
@@ -418,7 +418,7 @@ class Node(Speaker):
         return self._identity.electorate if self._identity is not None else None
 
     @property
-    def log(self) -> late.FilteringBoundLogger:
+    def log(self) -> upward.FilteringBoundLogger:
         """The node's logger, bound to realm and node."""
         if self._log is None:
             self._log = get_logger("agentbus", realm=self.subjects.realm, node=self.name)
@@ -516,5 +516,5 @@ class Node(Speaker):
     def _peers(self) -> PeerView:
         return self.peers
 
-    def _logger(self) -> late.FilteringBoundLogger:
+    def _logger(self) -> upward.FilteringBoundLogger:
         return self.log

@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 UNITS = {"_s": "s", "_ms": "ms", "_us": "us", "bytes": "bytes", "per_s": "1/s"}
 """What a name ends with, and the unit that it says."""
 MIB, KIB = 1 << 20, 1 << 10
-LATE = re.compile(r"\blate\.")
+LATE = re.compile(r"\bupward\.")
 BEHAVIORS = ("on", "rpc", "every", "on_start", "on_stop", "lifespan")
 JOINED = frozenset({"Speaker"})
 """Classes that are shown with what they inherit."""
@@ -170,7 +170,7 @@ def arguments(running: Any, read: Mapping[str, Any]) -> str:
 
 
 def _type(annotation: Any) -> str:
-    """A type as it is written in the code, without `agentbus._late`."""
+    """A type as it is written in the code, without `agentbus._upward`."""
     if annotation is inspect.Parameter.empty:
         return ""
     annotation = getattr(annotation, "__forward_arg__", annotation)  # of a named tuple
