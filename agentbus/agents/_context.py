@@ -277,7 +277,7 @@ class Context(Speaker):
         """Opens or continues a conversation of this agent. See `agentbus.conversations.session`."""
         return upward.session(self, name, limit=limit, overflow=overflow)
 
-    def tools(self, wanted: str = "") -> Sequence[late.ToolQuery]:
+    def tools(self, wanted: str = "") -> Sequence[upward.ToolQuery]:
         """Selects the tools of other agents by name, tag or description, for ``Model.talk(tools=[...])``. The search is
         repeated in each turn.
         """

@@ -70,7 +70,7 @@ def test_a_request_fails_five_seconds_after_its_handler_has_begun() -> None:
         user = await sim.node("user")
         first = asyncio.ensure_future(ask(user, 4))
         await sim.sleep(0.01)
-        with pytest.raises(DeadlineExceeded, match="within 5 s after its handler started. Raise timeout_s="):
+        with pytest.raises(DeadlineExceeded, match=r"within 5 s after its handler started. Raise timeout_s="):
             await ask(user, 60)
         assert sim.now() == pytest.approx(9.0, abs=0.1)
         assert await first == "4"
@@ -357,7 +357,7 @@ def test_an_agent_that_gives_no_signs_has_five_seconds_for_its_answer() -> None:
         async with user.stream(StringValue(value="x"), StringValue, to="old") as parts:
             assert [part.value async for part in parts] == ["whole"]
         began = sim.now()
-        with pytest.raises(DeadlineExceeded, match="no heartbeat within 5 s. For an agent of an older release"):
+        with pytest.raises(DeadlineExceeded, match=r"no heartbeat within 5 s. For an agent of an older release"):
             async with user.stream(StringValue(), StringValue, to="old") as parts:
                 await anext(parts)
         assert sim.now() - began == pytest.approx(5.0, abs=0.1)
