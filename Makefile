@@ -66,6 +66,7 @@ proto: $(READY)  ## generated code from protos/
 
 reference: $(READY)  ## docs/reference/ from the docstrings, the parsers and the defaults
 	$(BIN)/python -m tests.reference
+	$(BIN)/python -m tests.public_names
 
 docs: $(READY)  ## runs every code block of README and docs/
 	$(BIN)/python -m pytest tests/docs $(ARGS)

@@ -31,6 +31,7 @@ AT_ONCE = 4
 """Killed turns that wait for another process at the same time."""
 QUESTIONS = 500
 MOST_MS = 5.0
+DEADLINE_S = 900.0
 
 
 async def first(quick: bool) -> AsyncIterator[Row]:
@@ -38,9 +39,10 @@ async def first(quick: bool) -> AsyncIterator[Row]:
     count = 20 if quick else QUESTIONS
     async with nats_server() as url, ScriptedServer(strict=True) as server:
         where = {"url": url, "server": server.url}
-        async with child("bench.sides.conversing:host", where) as host:
+        async with child("bench.sides.conversing:host", where, deadline_s=DEADLINE_S) as host:
             await host.expect("ready")
-            async with child("bench.sides.conversing:first_words", {**where, "count": count}) as asker:
+            asking = child("bench.sides.conversing:first_words", {**where, "count": count}, deadline_s=DEADLINE_S)
+            async with asking as asker:
                 told = await asker.expect("done")
             host.tell()
             await host.expect("done")

@@ -4,7 +4,8 @@ To store the description of a release, run this file in a checkout of that relea
 
     PYTHONPATH=. python PATH/TO/api.py > PATH/TO/api-COMMIT.jsonl
 
-A name counts as public if it is in any ``__all__``, if a page or an example imports it, or if the reference lists it.
+A name counts as released if it is in any ``__all__``, in `agentbus.load` or in ``names.txt``, if a page or an example
+imports it, or if the reference lists it.
 Each line is ``[module, name, parameters]``. The name is ``Class.member`` for a member, and ``*Name`` for an entry of
 ``__all__``. Each parameter is ``[name, kind, default]``. The parameters are null for anything that is not called.
 """
@@ -17,6 +18,7 @@ import functools
 import importlib
 import inspect
 import json
+import os
 import pkgutil
 import re
 import sys
@@ -51,6 +53,8 @@ def _shown_default(value):
     if isinstance(value, frozenset | tuple):  # A list of rules may gain rules for new types of messages.
         shown = dict.fromkeys(_shown_default(each) for each in value)
         return f"({', '.join(sorted(shown) if isinstance(value, frozenset) else shown)})"
+    if value is os.environ:
+        return "os.environ"
     if dataclasses.is_dataclass(value):  # Its own defaults are compared with its class, which may gain fields.
         return type(value).__name__
     if isinstance(value, int | float) and not isinstance(value, bool | enum.Enum):
@@ -84,9 +88,17 @@ def _shown(root):
                 yield module, alias.name
     for path in root.glob("tests/reference/pages.py"):
         for module, name in _REFERENCE.findall(path.read_text()):
-            defined = vars(importlib.import_module(module)).items()
-            own = [key for key, value in defined if getattr(value, "__module__", "") == module and key[0] != "_"]
-            yield from ((module, each) for each in ([name] if name else own))
+            yield from ((module, each) for each in ([name] if name else _defined(module)))
+    for path in root.glob("agentbus/load/[a-z]*.py"):
+        yield from ((f"agentbus.load.{path.stem}", name) for name in _defined(f"agentbus.load.{path.stem}"))
+    for path in root.glob("tests/released/names.txt"):
+        for module, _, names in (line.partition(":") for line in path.read_text().splitlines()):
+            yield from ((module, name) for name in names.split() if module.startswith("agentbus"))
+
+
+def _defined(module):
+    found = vars(importlib.import_module(module)).items()
+    return [name for name, value in found if getattr(value, "__module__", "") == module and name[0] != "_"]
 
 
 def describe(root):

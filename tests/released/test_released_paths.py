@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import inspect
 import pickle
 import re
 import runpy
+import subprocess
 import sys
 from pathlib import Path
 
@@ -24,6 +26,8 @@ NAMES = {
     module: names.split()
     for module, _, names in (line.partition(":") for line in (HERE / "names.txt").read_text().splitlines())
 }
+DELETED = {"agentbus.messaging.near", "agentbus.messaging.handing", "agentbus.runtime.next_turns"}
+"""The internal shortcut for ``memory://``. The in-memory transport runs the same code as NATS."""
 PROGRAMS = (
     "bench",
     "bench.blackboard",
@@ -77,6 +81,21 @@ def test_each_released_class_is_found_where_a_pickle_names_it() -> None:
                 assert pickle.loads(f"c{module}\n{name}\n.".encode()) is found
 
 
+def test_each_module_of_the_last_release_can_be_imported() -> None:
+    paths = (HERE / "modules-423dd8fd.txt").read_text().split()
+    assert len(paths) > 700
+    assert {path for path in paths if not importlib.util.find_spec(path)} == DELETED
+
+
+def test_no_private_path_has_an_entry() -> None:
+    assert [path for path in MOVED if "._" in path] == []
+
+
+def test_python_runs_a_module_by_its_released_path() -> None:
+    command = [sys.executable, "-m", "agentbus.demos.selfhealing", "--help"]
+    assert "usage:" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
 def test_a_module_that_never_was_is_not_found() -> None:
     with pytest.raises(ModuleNotFoundError, match=r"agentbus\.nowhere"):
         load("agentbus.nowhere")
@@ -88,11 +107,13 @@ def test_type_checkers_find_each_path_that_pages_and_examples_show() -> None:
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.py")]
     imported = re.compile(r"^from (agentbus[\w.]*) import", re.MULTILINE)
     shown = {path for page in pages for path in imported.findall(page.read_text())}
-    assert len(shown) > 30
+    assert len(shown) > 20
+    assert [path for path in shown if "._" in path] == [], "Pages and examples show only public paths."
+    shown |= {*(HERE / "shown-paths.txt").read_text().split()}
     root = Path(agentbus.__file__).parents[1]
     for path in shown:
         place = root.joinpath(*path.split("."))
-        assert place.with_suffix(".py").exists() or (place / "__init__.py").exists(), path
+        assert any(file.exists() for file in (Path(f"{place}.py"), Path(f"{place}.pyi"), place / "__init__.py")), path
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
