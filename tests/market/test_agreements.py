@@ -324,7 +324,7 @@ def test_whole_numbers_of_any_type_are_units_and_prices(kind: Any) -> None:
         ({"id": 5}, "demand 5 has an invalid id"),
         ({"units": 1.5}, "units=1.5 is not a whole number"),
         ({"work_until_s": "soon"}, "work_until_s='soon': use a number"),
-        ({"account": None}, "takes no None for a name"),
+        ({"account": None}, "None is not a valid name"),
     ],
 )
 def test_a_wrong_term_is_named(wrong: dict[str, Any], text: str) -> None:

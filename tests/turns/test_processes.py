@@ -125,7 +125,7 @@ async def test_a_realm_without_room_for_turns_says_how_to_make_it(tmp_path: Path
             world.node("buyer", {}, names=()) as buyer,
             buyer.stream(Clerk.sell, Ask(text="boat"), to="clerk") as answer,
         ):
-            with pytest.raises(Unauthorized, match=r"may not keep turns of the agent 'clerk': .* --bucket"):
+            with pytest.raises(Unauthorized, match=r"may not keep turns of the agent 'clerk'\. .* --bucket"):
                 await anext(answer)
     finally:
         world.stop()

@@ -97,7 +97,7 @@ def test_without_its_keeper_a_budget_pays_for_nothing_until_the_keeper_is_back()
         assert await spend(short, None, 1, 1)
         sim.crash("one")
         made: list[int] = []
-        with pytest.raises(StorageFailed, match="is kept by node 'one', which does not answer now") as away:
+        with pytest.raises(StorageFailed, match="is kept by node 'one', which does not answer") as away:
             await spend(short, None, 1, making=lambda: made.append(1))
         assert (made, away.value.retryable) == ([], True)
         assert 9.0 < sim.now() < 10.0, "the requester gets the error in time"

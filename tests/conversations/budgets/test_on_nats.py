@@ -67,7 +67,7 @@ async def test_who_may_charge_a_budget_in_a_realm_of_identities(tmp_path: Path) 
     ):
         assert await spend(two.ctx, Budget("own", calls=1), 1)
         assert await spend(one.ctx, team, 1)
-        with pytest.raises(Unauthorized, match=r"may not charge budgets of 'team': enroll it .* --agent team"):
+        with pytest.raises(Unauthorized, match=r"may not charge budgets of 'team'\. Enroll it .* --agent team"):
             await spend(two.ctx, team, 1)
         with pytest.raises(Unauthorized, match="may not charge budgets of 'team'"):
             await declare(two.ctx, team)

@@ -72,7 +72,7 @@ def test_a_raised_or_lowered_limit_counts_at_once() -> None:
         ctx = (await spender(sim, "a")).ctx
         made = [await spend(ctx, Budget("b", calls=limit), 1) for limit in (2, 2, 2, 1, 3, 3)]
         assert made == [True, True, False, False, True, False]
-        with pytest.raises(ConfigurationError, match="budget 'b' counts calls so far, not tokens: use another name"):
+        with pytest.raises(ConfigurationError, match="budget 'b' already counts calls, not tokens"):
             await spend(ctx, Budget("b", tokens=5), 1)
 
     Simulation().run(scenario)
@@ -135,7 +135,7 @@ def test_the_budget_of_a_message_pays_for_what_it_causes() -> None:
         assert await ask("123456", "trip") == "paid"
         with pytest.raises(BudgetExceeded, match="'trip' of 'desk': a call may cost 6 tokens, and 6 of 10 are spent"):
             await ask("123456", "trip")
-        with pytest.raises(BudgetExceeded, match="may cost 12 tokens, more than its limit of 10: raise the limit"):
+        with pytest.raises(BudgetExceeded, match=r"may cost 12 tokens, more than its limit of 10\. Raise the limit"):
             await ask("123456789012", "trip")
         assert await ask("123456", "a-word") == "paid"
         await sim.sleep(2.0)
@@ -240,7 +240,7 @@ def test_without_a_link_only_calls_that_fit_are_made() -> None:
         ({"cents": 0.000_000_1}, "millionths of a cent"),
         ({"tokens": 1.5}, "a whole number"),
         ({"calls": float("nan")}, "calls=nan"),
-        ({"calls": 1, "per": "day"}, "per='day': write one of 'turn'"),
+        ({"calls": 1, "per": "day"}, "per='day' is invalid. Use one of 'turn'"),
     ],
 )
 def test_a_budget_says_what_is_wrong_with_it(limits: dict[str, object], text: str) -> None:

@@ -99,5 +99,5 @@ def test_function_with_other_arguments_is_refused_at_once() -> None:
     def short(messages: list[Any]) -> str:
         return ""
 
-    with pytest.raises(DefinitionError, match=r"write `async def short\(messages, tools\)`"):
+    with pytest.raises(DefinitionError, match=r"Write `async def short\(messages, tools\)`"):
         Model(short)  # type: ignore[arg-type]

@@ -222,5 +222,5 @@ async def test_openai_says_what_to_set_before_anything_is_sent(
     [("http://h:99999/v1", "the port of the model's URL"), ("http://h:x/v1", "the port of"), ("h:1", "URL is invalid")],
 )
 async def test_a_url_that_cannot_be_is_refused_at_once(url: str, told: str) -> None:
-    with pytest.raises(ConfigurationError, match=f"{told}.*: write one such as http://localhost:11434/v1"):
+    with pytest.raises(ConfigurationError, match=f"{told}.* Use a URL such as http://localhost:11434/v1"):
         Model("any", url=url, key=KEY)

@@ -156,7 +156,7 @@ async def test_replay_reads_files_as_people_save_them(saved: Any, tmp_path: Path
         (b'{"messages": []}\n', "line 1 is not a recorded answer: KeyError"),
         (b"\nhello\n", "line 2 is not a recorded answer"),
         (b"[]\n", "line 1"),
-        (b"\xff\xfeh\x00", "save it as UTF-8"),
+        (b"\xff\xfeh\x00", "Save it as UTF-8"),
         (None, "No such file"),
     ],
 )

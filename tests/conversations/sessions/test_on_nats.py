@@ -62,7 +62,7 @@ async def test_a_realm_without_room_for_sessions_says_how_to_make_it(tmp_path: P
     world.start()
     try:
         async with world.enroller(), world.node("one", {"clerk": clerk}, names=("clerk",)):
-            with pytest.raises(Unauthorized, match=r"'one' may not keep sessions of the agent 'clerk': .* --bucket"):
+            with pytest.raises(Unauthorized, match=r"'one' may not keep sessions of the agent 'clerk'\. .* --bucket"):
                 async with session(clerk.ctx, "anna"):
                     pass
     finally:

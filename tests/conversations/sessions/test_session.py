@@ -264,7 +264,7 @@ def test_what_does_not_fit_is_refused_and_nothing_is_lost() -> None:
         ctx = await clerk(sim, "a")
         async with session(ctx, "anna", limit=1000, overflow="refuse") as conversation:
             await conversation.add(user("x" * 900))
-            with pytest.raises(SessionFull, match=r"limit of 1000, and it refuses .* greater limit"):
+            with pytest.raises(SessionFull, match=r"limit of 1000, and it does not drop .* greater limit"):
                 await conversation.add(user("y" * 900))
             await conversation.add(user("small"))
         async with session(ctx, "anna", limit=950) as conversation:

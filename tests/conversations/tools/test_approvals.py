@@ -364,10 +364,12 @@ def test_other_desks_and_none() -> None:
         await sim.node("office", agents=[Assistant(), Generous()])
         client = await sim.node("client", agents=[talker])
         assert await talk(client, "a boat 20000") == ("ordered: a boat", ["spending"])
-        with pytest.raises(ConfigurationError, match=r"person's approval \(spending\), and node 'branch' has no desk"):
+        with pytest.raises(
+            ConfigurationError, match=r"person's approval \(spending\), but node 'branch' has no approvals agent"
+        ):
             await sim.node("branch", agents=[Shop()])
         with pytest.raises(
-            ConfigurationError, match=r"needs a person's approval \(spending\), and node 'client' has no"
+            ConfigurationError, match=r"needs a person's approval \(spending\), but node 'client' has no"
         ):
             await toolbox(talker.ctx, [Shop().order])
         (order,) = await find(talker.ctx, "order")

@@ -90,15 +90,15 @@ async def parts(self: Any) -> AsyncIterator[str]:
 @pytest.mark.parametrize(
     ("function", "told"),
     [
-        (no_type, "write `query: str`"),
+        (no_type, "Write, for example, `query: str`"),
         (no_docstring, "Write a docstring"),
-        (many, "write `query: list\\[str\\]`"),
-        (unknown, "'Nowhere' is not defined: define or import it above"),
+        (many, "Write, for example, `query: list\\[str\\]`"),
+        (unknown, "'Nowhere' is not defined. Define or import it above"),
         (no_json, "Use JSON types"),
-        (parts, "return a list"),
-        (lambda self: "", "write a function with one"),
-        (staticmethod(no_docstring), "write it above a method"),
-        (3, "write it above a method"),
+        (parts, "Return a list"),
+        (lambda self: "", "Use a function with a name"),
+        (staticmethod(no_docstring), "Write it above a method"),
+        (3, "Write it above a method"),
     ],
 )
 def test_wrong_use_says_what_to_write(function: Any, told: str) -> None:

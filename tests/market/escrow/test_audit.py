@@ -51,7 +51,7 @@ def test_an_empty_ledger_is_right() -> None:
         (hold_key("h"), lambda r: replace(r, amount=21), "add up"),
         (hold_key("h"), lambda r: replace(r, payee="mallory"), "stored as"),
         (transaction_key("t"), lambda r: replace(r, entries=(Entry("alice", -10), Entry("bob", 11))), "not to 0"),
-        (transaction_key("t"), lambda r: replace(r, entries=(Entry("alice", -9), Entry("bob", 9))), "other entries"),
+        (transaction_key("t"), lambda r: replace(r, entries=(Entry("alice", -9), Entry("bob", 9))), "entries differ"),
         (transaction_key("t"), lambda r: replace(r, by="mallory"), "not allowed"),
         (HEAD, lambda r: replace(r, transactions=6), "transactions"),
     ],

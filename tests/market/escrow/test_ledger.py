@@ -175,7 +175,7 @@ def test_who_stands_by_takes_over_within_half_a_second() -> None:
             crashed = sim.now()
             await alice.transfer(f"after-{number}", "alice", "bob", 1)
             assert sim.now() - crashed < 1.0
-        with pytest.raises(DeadlineExceeded, match="ask again, with the same id"):
+        with pytest.raises(DeadlineExceeded, match="repeat the call with the same id"):
             await alice.transfer("nobody", "alice", "bob", 1)
         await sim.restart("two")
         await alice.transfer("nobody", "alice", "bob", 1)
@@ -319,7 +319,7 @@ def test_what_comes_over_the_wire_is_not_trusted() -> None:
             await ask(EscrowRequest(ledger="escrow", transaction="x"))
         with pytest.raises(Refused, match="this is ledger 'escrow', not 'gold'"):
             await ask(EscrowRequest(ledger="gold", transaction="x"))
-        with pytest.raises(Refused, match="say which"):
+        with pytest.raises(Refused, match="must name an account"):
             await node.request(EscrowQuery(ledger="escrow"), EscrowAnswer, to="escrow-one")
         issuer = await node.request(EscrowQuery(ledger="escrow", account=ISSUER), EscrowAnswer, to="escrow-two")
         assert issuer.account.balance == -200
@@ -469,7 +469,7 @@ def test_whole_numbers_of_any_type_are_paid_and_wrong_arguments_are_named() -> N
         assert await alice.balance("bob") == 115
         for wrong, text in (
             (lambda: alice.open(5, "a"), "transaction=5 is of type int: give a text"),  # type: ignore[arg-type]
-            (lambda: alice.open("a b", "a"), "transaction='a b' is no name"),
+            (lambda: alice.open("a b", "a"), "transaction='a b' is not a valid name"),
             (lambda: alice.transfer("x", "alice", None, 5), "payee=None is of type NoneType"),  # type: ignore[arg-type]
             (lambda: alice.hold("x", "alice", "bob", 5, for_s=None), "for_s=None is of type"),  # type: ignore[arg-type]
             (lambda: alice.hold("x", "alice", "bob", 5, for_s=9, arbiter=3), "arbiter=3"),  # type: ignore[arg-type]
