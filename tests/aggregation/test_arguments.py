@@ -25,7 +25,7 @@ def test_numbers_of_any_type_are_summed_exactly(kind: Any) -> None:
 def test_an_array_is_many_numbers() -> None:
     assert Summary(np.array([1, 2, 3])).mean == 2.0
     for several in (np.array([1.0, 2.0]), [1.0, 2.0]):
-        with pytest.raises(ValueError, match=r"one number at a time, not .*: write Summary\(values\)"):
+        with pytest.raises(ValueError, match=r"one number at a time, not .*\. Write Summary\(values\)"):
             Aggregator().contribute("load", several)  # type: ignore[arg-type]
 
 

@@ -75,7 +75,7 @@ def test_pieces_of_older_programs_are_read() -> None:
 
 def test_a_folder_is_no_file() -> None:
     blocks = Blocks()
-    with pytest.raises(ContentInvalid, match="is a folder, not a file. List it"):
+    with pytest.raises(ContentInvalid, match=r"is a folder, not a file\. List it"):
         blocks.read(blocks.node(unixfs(NodeKind.FOLDER)))
 
 

@@ -56,7 +56,7 @@ def test_one_entry_of_a_large_folder_needs_few_blocks() -> None:
 @pytest.mark.parametrize("name", ["", ".", "..", "/etc/passwd", "../up", "a/b", "a\0b"])
 def test_an_entry_that_leads_out_of_its_folder_is_refused(name: str) -> None:
     blocks = Blocks()
-    with pytest.raises(ContentInvalid, match="not a valid file name here. Rename it"):
+    with pytest.raises(ContentInvalid, match=r"not a valid file name here\. Rename it"):
         build_folder([DagLink(name, 0, LEAF)], blocks.write)
     root = blocks.node(link(LEAF, name) + unixfs(NodeKind.FOLDER))
     with pytest.raises(ContentInvalid, match="not a valid file name here"):

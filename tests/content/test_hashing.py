@@ -66,7 +66,7 @@ def test_a_very_deep_folder_is_added(tmp_path: Path) -> None:
 
 def test_a_pipe_in_a_folder_is_refused_at_once(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(ContentInvalid, match="pipe is neither a file, folder nor link. Move it elsewhere"):
+    with pytest.raises(ContentInvalid, match=r"pipe is neither a file, folder nor link\. Move it elsewhere"):
         address(tmp_path)
 
 
@@ -79,7 +79,7 @@ def test_a_file_that_changes_while_it_is_read_is_refused(tmp_path: Path, size: i
     def change(_cid: Cid, _data: Buffer) -> None:
         os.truncate(path, size)
 
-    with pytest.raises(ContentFailed, match="changed while it was read. Add it again"):
+    with pytest.raises(ContentFailed, match=r"changed while it was read\. Add it again"):
         add_path(path, change)
 
 

@@ -79,7 +79,7 @@ class StoreLeases:
         _host.give_to_owner(self._folder, store / "segments")
         with self._gate(exclusive=False):  # or the file could be pruned before it is locked
             descriptor = Descriptor(os.open(self._path(OWNER), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644))
-            _host.give_to_owner(self._path(OWNER), store / "segments")
+            _host.give_to_owner(Path(self._path(OWNER)), store / "segments")
             lock(descriptor, wait=True)
         self._descriptor = descriptor
         _open.add(self)
@@ -90,7 +90,7 @@ class StoreLeases:
         for key, owner in self._listing():
             if key == OWNER and not owner.startswith(self._machine):
                 with suppress(OSError):  # both times come from the file server's clock
-                    silent_s = self._path(OWNER).stat().st_mtime - self._path(OWNER, owner).stat().st_mtime
+                    silent_s = os.stat(self._path(OWNER)).st_mtime - os.stat(self._path(OWNER, owner)).st_mtime
                     if self._is_alive(owner) or (network and silent_s < SILENT_S):
                         return True
         return False
@@ -106,7 +106,7 @@ class StoreLeases:
         with self._lock, suppress(OSError):
             if self._descriptor is not None:
                 self._descriptor = None
-                self._path(OWNER).unlink()
+                os.unlink(self._path(OWNER))
 
     def disown(self) -> None:
         """In a forked child, close the parent's lock file, which would keep the leases alive after the parent's end."""
@@ -134,7 +134,7 @@ class StoreLeases:
         """Undo every `write` of a tree that was finished or dropped."""
         with self._lock, suppress(OSError):
             if self._held.pop(f"{TREE}{tree}", 0):
-                self._path(f"{TREE}{tree}").unlink()
+                os.unlink(self._path(f"{TREE}{tree}"))
 
     def _take(self, key: str) -> None:
         with self._lock, suppress(OSError):
@@ -143,7 +143,7 @@ class StoreLeases:
                 if self._held[key] == 1:
                     os.close(os.open(self._path(key), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600))
 
-    def _give(self, key: str, last: Callable[[Path], None]) -> None:
+    def _give(self, key: str, last: Callable[[str], None]) -> None:
         with self._lock, suppress(OSError):
             if self._held[key] > 1:
                 self._held[key] -= 1
@@ -178,7 +178,7 @@ class StoreLeases:
                 for key, owner in dead:
                     if key not in kept:
                         with suppress(OSError):
-                            self._path(key, owner).unlink()
+                            os.unlink(self._path(key, owner))
 
     def _keys(self) -> tuple[set[str], list[tuple[str, str]]]:
         """The keys of live leases, and the keys and owners of the others."""
@@ -217,8 +217,9 @@ class StoreLeases:
                 with suppress(OSError):
                     unlock(descriptor)
 
-    def _path(self, key: str, owner: str = "") -> Path:
-        return self._folder / f"{key}.{owner or self._owner}"
+    def _path(self, key: str, owner: str = "") -> str:
+        """Return the path of a lease file as a string, because every fetch would build four `Path` objects."""
+        return f"{self._folder}{os.sep}{key}.{owner or self._owner}"
 
 
 _open: WeakSet[StoreLeases] = WeakSet()

@@ -294,8 +294,8 @@ class Fetch:
 
     async def _begin(self) -> Tree:
         """Return the tree for the blocks. A new tree gets the terms of the first holder that answers."""
-        store, realm = await asyncio.to_thread(self._desk.store), self._bus.subjects.realm
-        known = await asyncio.to_thread(_known, store, self.root, realm)
+        realm = self._bus.subjects.realm
+        known = await asyncio.to_thread(lambda: _known(self._desk.store(), self.root, realm))
         if known is not None:
             return known
         while not self._told:

@@ -58,7 +58,7 @@ def test_a_range_of_bytes_has_the_blocks_that_prove_it(
 
 @pytest.mark.parametrize("span", [(10, None), (10, 12), (-12, -11)])
 def test_a_range_outside_of_a_file_is_refused(store: BlockStore, span: tuple[int, int | None]) -> None:
-    with pytest.raises(GatewayRefusal, match=r"in the file, which has 10: ask for 0:9") as declined:
+    with pytest.raises(GatewayRefusal, match=r"in the file, which has 10 bytes\. Ask for 0:9") as declined:
         given(store, add(store, ABC), GatewayRequest(root=None, car=True, scope="entity", span=span))
     assert declined.value.status == 400
 

@@ -251,7 +251,7 @@ async def test_a_gateway_that_stops_ends_its_connections(tmp_path: Path) -> None
 
 async def test_a_port_that_is_taken_is_an_error_with_a_remedy(client: Client) -> None:
     port = int(client.url.rpartition(":")[2])
-    with pytest.raises(ConfigurationError, match=f"cannot listen on 127.0.0.1:{port} .*choose another port"):
+    with pytest.raises(ConfigurationError, match=f"cannot listen on 127.0.0.1:{port} .*Choose another port"):
         await Gateway(client.store, port=port).start()
 
 

@@ -250,5 +250,5 @@ def test_closed_store_says_so(tmp_path: Path) -> None:
     made.close()
     with pytest.raises(ContentFailed, match="closed"):
         made.get(block(1)[0])
-    with pytest.raises(ContentFailed, match="closed. Open it again"):
+    with pytest.raises(ContentFailed, match=r"closed\. Open it again"):
         made.begin(Tree(realm=REALM))

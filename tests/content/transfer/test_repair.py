@@ -43,7 +43,7 @@ async def test_damage_that_is_found_while_saving_is_repaired_at_the_next_attempt
         await node.content.fetch(cid)
         store = await asyncio.to_thread(node.content_door.station().store)
         damage(store, list(blocks(Cid.parse(cid), lambda each: store.get(each) or b""))[1])
-        with pytest.raises(ContentNotFound, match="try again"):
+        with pytest.raises(ContentNotFound, match="Try again"):
             await node.content.save(cid, tmp_path / "saved")
         await node.content.save(cid, tmp_path / "saved")
         assert (tmp_path / "saved").read_bytes() == DATA
