@@ -97,7 +97,7 @@ class AccuracyPlot:
             self._canvas.text(WIDTH - RIGHT + 8, y + 32, below, fill=FAINT, size=11)
 
     def _curve(self, name: str, track: LearnerHistory) -> None:
-        """Draw a learner's accuracy while it was online, with a cross where it was killed and a dot where it returned."""
+        """Draw a learner's accuracy, with a cross where it was killed and a dot where it returned."""
         colour, width = self._colours.get(name, STAYS), 2.2 if name in self._colours else 1.5
         from_s = 0.0
         for absence in [*track.absences, None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,8 @@ def test_interrupted_it_ends_all_learners(tmp_path: Path) -> None:
     report = tmp_path / "report.html"
     process = start(DEMO, "--agents", "3", "--rounds", "1000", "--report", str(report), home=tmp_path)
     assert process.stdout is not None
+    introduction = "".join(takewhile(str.strip, iter(process.stdout.readline, "")))
+    assert introduction.startswith("This demo shows federated learning")
     assert process.stdout.readline() == "3 learners start\n"
     assert process.stdout.readline().startswith("round 1 of 1000: loss ")
     process.send_signal(signal.SIGINT)
