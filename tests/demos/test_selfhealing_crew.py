@@ -114,13 +114,13 @@ def test_the_children_of_a_parent_that_is_killed_end(tmp_path: Path) -> None:
     parent = f"""
 import asyncio, sys
 from pathlib import Path
-from agentbus.demos._child_processes import Crew
+from agentbus.demos._child_processes import ChildProcesses
 
 async def main():
     def hear(name, facts):
         if facts["word"] == "up":
             print(run.process(name), flush=True)
-    run = Crew(lambda name: [sys.executable, "-c", {CHILD!r}, name], Path({str(tmp_path)!r}), hear)
+    run = ChildProcesses(lambda name: [sys.executable, "-c", {CHILD!r}, name], Path({str(tmp_path)!r}), hear)
     run.start("a")
     await asyncio.sleep(170)
 

@@ -84,7 +84,7 @@ def test_somebody_who_is_blamed_for_nothing_is_counted_and_an_honest_one_is_not_
     story.all(13.0, RunEventKind.JOINED, "a")
     found = outcome(story.timeline, story.timeline.faults[0])
     assert found.false_alarms == 1
-    assert found.blamed == ("b: c failed",)
+    assert found.blamed == ("b declares c dead, because it does not answer",)
     assert found.healed == healed
 
 
