@@ -280,7 +280,7 @@ class Delegation(RequestCall, Generic[R]):
         """Record the outcome of a streaming result, which is known only when the stream ends."""
         error = speaker.reading.error if isinstance(speaker.reading, _StreamedResult) else None
         if over.cancelled():
-            self._note_failed("the buyer left before the end of the answer")
+            self._note_failed("the buyer stopped reading before the reply ended")
             return
         self._rate(speaker.of, error)
         if error is None:

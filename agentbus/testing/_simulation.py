@@ -140,7 +140,7 @@ class Simulation:
         beside += [str(breach) for breach in self._running().breaches if breach is not failure]
         warned = [entry for entry in self.logs if entry["level"] in ("warning", "error", "critical")]
         parts: list[tuple[str, list[str]]] = [
-            ("beside it:", beside[:NOTED]),
+            ("other failures:", beside[:NOTED]),
             ("warnings and errors logged:", [_log_line(entry) for entry in warned[-NOTED:]]),
             ("last events:", [str(event) for event in self.log.tail(NOTED)]),
         ]

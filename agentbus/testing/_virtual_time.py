@@ -116,12 +116,12 @@ class VirtualClock(selectors.BaseSelector):
             interrupt, self.interrupt = self.interrupt, None
             raise interrupt
         if timeout is None:
-            raise self._give_up(SimulationDeadlock, "nothing can ever happen again, and the scenario waits")
+            raise self._give_up(SimulationDeadlock, "the scenario is waiting, but nothing can ever happen again")
         if timeout <= 0.0:
             self._still += 1
             if self._still > MAX_TURNS:
                 self._still = 0
-                raise self._give_up(SimulationStalled, f"{MAX_TURNS} turns of the event loop, and time stands still")
+                raise self._give_up(SimulationStalled, f"{MAX_TURNS} loop iterations ran, but time stands still")
             return []
         self._still = 0
         if self.now + timeout > self.limit_s:
@@ -224,7 +224,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
             raise RuntimeError("Event loop is closed")
 
     def _gave_up(self, kind: type[SimulationFailed], why: str) -> SimulationFailed:
-        return kind(f"{why}; at {self.time():.6f} s there wait:\n{describe_tasks(self.all_tasks())}")
+        return kind(f"{why}; at {self.time():.6f} s these tasks are waiting:\n{describe_tasks(self.all_tasks())}")
 
 
 def tasks_of(process: Process) -> list[asyncio.Task[Any]]:

@@ -417,7 +417,7 @@ async def test_a_job_is_done_when_the_winner_has_ended_its_answer(url: str) -> N
 
         assert await end("", 4) == ("done", None)
         assert await end("fail", 4) == ("not done", "Refused: ran out")
-        assert await end("wait", 1) == ("not done", "the buyer left before the end of the answer")
+        assert await end("wait", 1) == ("not done", "the buyer stopped reading before the reply ended")
 
 
 # -- wrong use ---------------------------------------------------------------------------------------------------------
