@@ -51,9 +51,9 @@ def test_a_withdrawn_ledgers_name_may_be_a_buckets() -> None:
 @pytest.mark.parametrize(
     ("gone", "why"),
     [
-        ({"buckets": ("x",)}, "no bucket 'x': there is plans"),
-        ({"jobs": ("x",)}, "no job 'x': there is mill"),
-        ({"escrows": ("plans",)}, "no escrow ledger 'plans': there is bank"),
+        ({"buckets": ("x",)}, "no bucket 'x'. The realm has: plans"),
+        ({"jobs": ("x",)}, "no job 'x'. The realm has: mill"),
+        ({"escrows": ("plans",)}, "no escrow ledger 'plans'. The realm has: bank"),
     ],
 )
 def test_what_is_not_there_is_not_withdrawn(gone: dict[str, Any], why: str) -> None:
