@@ -279,10 +279,6 @@ def main(arguments: Sequence[str] | None = None) -> None:
             parser.error(f"--port {given.port}: {error}")
 
 
-if __name__ == "__main__":
-    main()
-
-
 def refusal(messages: Sequence[Form]) -> str:
     """Return why a strict server would refuse these messages, or an empty string if it would accept them.
 
@@ -355,3 +351,7 @@ def _is_object(arguments: str) -> bool:
         return isinstance(json.loads(arguments), dict)
     except (ValueError, RecursionError):
         return False
+
+
+if __name__ == "__main__":
+    main()

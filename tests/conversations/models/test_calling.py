@@ -89,7 +89,7 @@ async def test_function_that_raises_is_heard() -> None:
         await answer(Model(lambda messages, tools: str(1 // 0)).open())
 
 
-@pytest.mark.parametrize(("given", "told"), [(None, "gave None"), ({"nme": "lookup"}, "is not a tool call")])
+@pytest.mark.parametrize(("given", "told"), [(None, "produced None"), ({"nme": "lookup"}, "is not a tool call")])
 async def test_function_is_told_what_is_no_answer(given: object, told: str) -> None:
     with pytest.raises(ConfigurationError, match=told):
         await answer(Model(lambda messages, tools: given).open())
