@@ -264,7 +264,7 @@ async def test_a_record_that_is_too_long_is_refused(tmp_path: Path) -> None:
     await store.open()
     log = Log(store, LOG)
     await log.open()
-    with pytest.raises(LedgerInvalid, match="65535 are allowed"):
+    with pytest.raises(LedgerInvalid, match="at most 65535"):
         await log.append([b"x" * 65_536])
     assert await log.append([b"x" * 65_535]) == 0
     await store.close()

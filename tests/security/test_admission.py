@@ -84,7 +84,7 @@ def test_a_quorum_counts_no_stranger_no_forgery_and_not_the_applicant() -> None:
     ]
     for extra in others:
         told = reason(Quorum(3, KEYS), replace(asked, vouchers=(*good, extra)))
-        assert told.startswith("2 members have signed for it, and it takes 3: ")
+        assert told.startswith("2 members have signed for it, and it takes 3. ")
     itself = vouch(pair(100), asked.body, UNTIL)
     assert "2 members" in reason(Quorum(3, [*KEYS, asked.key]), replace(asked, vouchers=(*good, itself)))
     many = tuple(vouch(pair(77), asked.body, UNTIL) for _ in range(64))

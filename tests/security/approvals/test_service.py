@@ -191,7 +191,7 @@ def test_a_node_without_a_desk_does_not_start() -> None:
             await late.add(Till())
         await late.add(desk())
         await late.add(Till())
-        with pytest.raises(ConfigurationError, match="at 'approvals' already: leave 'second' out"):
+        with pytest.raises(ConfigurationError, match=r"approvals agent 'approvals'\. Remove 'second'"):
             await late.add(desk(), name="second")
 
     run(scenario)

@@ -101,7 +101,7 @@ async def test_what_ends_soon_is_told_when_the_server_starts(tmp_path: Path) -> 
         json.loads(await line(process.stdout))
         told = await line(process.stderr)
         await end(process, signal.SIGTERM)
-    assert told == f"warning: the server's certificate ends in 19 days: agentbus realm renew {realm.folder}\n"
+    assert told == f"warning: the server's certificate ends in 19 days. Run: agentbus realm renew {realm.folder}\n"
 
 
 async def test_a_certificate_for_servers_that_do_not_run(tmp_path: Path) -> None:

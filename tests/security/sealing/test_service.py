@@ -87,7 +87,7 @@ def test_a_team_talks_and_nobody_else_listens(keeper_last: bool) -> None:
         await sim.until(lambda: world.ears["bert"].heard and world.ears["carl"].refused)
         assert world.ears["bert"].heard == [(ANNA.key, SECRET)]
         assert world.ears["carl"].heard == []
-        with pytest.raises(Unauthorized, match=r"can't seal for group 'team': left out of it"):
+        with pytest.raises(Unauthorized, match=r"can't seal for group 'team': it was left out"):
             world.teams["carl"].seal(SECRET)
         with pytest.raises(DeadlineExceeded, match="no key of group"):
             await world.teams["carl"].ready(timeout_s=3.0)
