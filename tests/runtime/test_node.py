@@ -24,7 +24,7 @@ from .agents import Listener, Thermostat
 @pytest.mark.parametrize("url", ["http://x", "memory", "", "://", "redis://127.0.0.1"])
 def test_an_unknown_scheme_is_refused(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AGENTBUS_URL", "carrier-pigeon://loft")
-    with pytest.raises(UnknownScheme, match="use one of memory://, embedded://, nats://, tls://"):
+    with pytest.raises(UnknownScheme, match="Use one of memory://, embedded://, nats://, tls://"):
         Node(url)
 
 
