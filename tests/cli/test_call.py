@@ -162,7 +162,7 @@ async def test_a_descriptor_set_is_enough(server: NatsServer, realm: str, tmp_pa
         (
             ("hall", "TargetRequest", "--descriptors", "LICENSE"),
             1,
-            "error: ConfigurationError: 'LICENSE' is no descriptor",
+            "error: ConfigurationError: 'LICENSE' is not a descriptor",
         ),
         (("hall", "TargetRequest", "--proto", "tests/cli"), 1, "error: AgentNotFound: no .proto files in 'tests/cli'"),
     ],
@@ -260,7 +260,7 @@ async def test_an_answer_that_lacks_a_part_is_an_error(
         await page.flush()
         ended = await call(server, realm, "tape", "a.B")
     assert (ended.status, ended.out) == (1, "{}\n" * printed)
-    assert ended.err == f"error: DeadlineExceeded: parts are missing: {told}: ask again\n"
+    assert ended.err == f"error: DeadlineExceeded: parts are missing: {told}. Send the request again\n"
 
 
 def test_a_long_answer_is_not_cut_off_while_it_goes_on() -> None:

@@ -247,7 +247,11 @@ async def test_a_wrong_file_is_refused_with_the_line(
         (("nobody", "Reading", *TYPES), 1, "error: NoResponders: no"),
         (("ear", "TargetRequest"), 1, "answers nothing. There are subscribers for examples.climate.v1.Reading\n"),
         (("ear", "Readings"), 1, "There are subscribers for examples.climate.v1.Reading: did you mean 'Reading'?"),
-        (("ear", "Reading", "--pattern", "durable"), 1, "hears no durable events of type 'Reading'. Events are heard"),
+        (
+            ("ear", "Reading", "--pattern", "durable"),
+            1,
+            "subscribes to no durable events of type 'Reading'. There are subscribers",
+        ),
         (("speller", "Reading", "--pattern", "request"), 2, "answers 'Reading' in parts: write --pattern parts"),
         (
             ("ear", "Reading", "--topic", "garden"),
@@ -274,7 +278,7 @@ async def test_a_wrong_file_is_refused_with_the_line(
         (("echo", "Reading", '{"rom": "a"}'), 2, 'has no field named "rom"'),
         (("echo", "Reading", "--rate", "fast"), 2, "Write messages per second"),
         (("echo", "Reading", "--find", "p99>50ms"), 2, "as p99=50ms"),
-        (("echo", "Reading", "--fail-if", "p99=50ms"), 2, "write p99>50ms"),
+        (("echo", "Reading", "--fail-if", "p99=50ms"), 2, "Write p99>50ms"),
         (("echo", "Reading", "--plot", "no/such/folder.html"), 2, "there is no such folder"),
         (("echo", "Reading", "--plot", "tests"), 2, "is a folder. Give a file name, such as 'tests/load.html'"),
         (("echo", "Reading", "{}", "--data", "x"), 2, "leave the JSON out"),

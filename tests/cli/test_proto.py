@@ -227,7 +227,7 @@ async def test_a_running_agent_describes_its_messages(server: NatsServer, realm:
         nobody = await agentbus("proto", "--from", "roof", *words, cwd=tmp_path)
     assert (ended.err, ended.out) == ("", "examples/climate/v1/climate.proto\n")
     assert "TargetRequest" in described(tmp_path)["examples/climate/v1/climate.proto"]
-    assert (nobody.status, "is the agent running" in nobody.err) == (1, True)
+    assert (nobody.status, "Check that the agent is running" in nobody.err) == (1, True)
 
 
 @pytest.mark.parametrize("words", [(), ("protos", "--from", "hall"), ("--export", "a", "--from", "b")])

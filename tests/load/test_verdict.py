@@ -101,9 +101,9 @@ def test_the_limit_of_agents_elsewhere(given: LoadSymptoms, who: str) -> None:
         (signs(send_lag_s=0.02, late_s=0.001), "All was sent, but some of it late"),
         (
             signs(send_lag_s=0.02, latency_s=0.03),
-            "The generator sent late, which is much of the latency: free its machine",
+            "The generator sent late, which is much of the latency: reduce the other load",
         ),
-        (signs(sent=700, send_lag_s=2.0), "The generator was the limit: free its machine"),
+        (signs(sent=700, send_lag_s=2.0), "The generator was the limit: reduce the other load"),
         (
             signs(sent=700, send_lag_s=2.0, processor=0.99),
             "The generator was the limit: start the command several times",

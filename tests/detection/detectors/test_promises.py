@@ -101,7 +101,7 @@ def test_a_snapshot_of_another_version_is_refused(make_one: Make) -> None:
     snapshot = bytearray(make_one().snapshot())
     version_at = 5 + snapshot[4]
     snapshot[version_at] += 1
-    with pytest.raises(SnapshotInvalid, match=r"version 2; this is version 1.*from the start"):
+    with pytest.raises(SnapshotInvalid, match=r"version 2, but this is version 1.*from the start"):
         make_one().restore(bytes(snapshot))
 
 
