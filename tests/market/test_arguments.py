@@ -70,9 +70,9 @@ def test_whole_numbers_of_any_type_are_amounts(five: Any) -> None:
 @pytest.mark.parametrize(
     ("changes", "reason", "text"),
     [
-        ({"quantity": 0}, Reason.TOO_LITTLE, "quantity=0: use 1 or more"),
+        ({"quantity": 0}, Reason.TOO_LITTLE, "quantity=0 is too small. Use 1 or more"),
         ({"quantity": 1.5}, Reason.NOT_AN_AMOUNT, "quantity=1.5 is not a whole number of units"),
-        ({"quantity": -1}, Reason.NEGATIVE, "quantity=-1: use 1 or more"),
+        ({"quantity": -1}, Reason.NEGATIVE, "quantity=-1 is negative. Use 1 or more"),
         ({"price": 1.5}, Reason.NOT_AN_AMOUNT, "price=1.5 is not a whole number of ticks"),
         ({"price": np.array([5, 6])}, Reason.NOT_AN_AMOUNT, r"price=array([5, 6]) .*array[0].item()"),
         ({"price": 2.0**60}, Reason.NOT_AN_AMOUNT, "price=1.152921504606847e+18: a float above 2^53 .*give an int"),
@@ -112,7 +112,7 @@ def test_an_array_is_a_table_of_values(numbers: Any) -> None:
 
 @pytest.mark.parametrize("values", [5, [1, 2], np.array([1, 2])])
 def test_what_is_no_table_is_told_what_one_is(values: Any) -> None:
-    with pytest.raises(ConfigurationError, match="give a list of rows"):
+    with pytest.raises(ConfigurationError, match="pass a list of rows"):
         assign(values)
 
 

@@ -82,7 +82,7 @@ def decode_head(value: bytes, what: str) -> Head:
         raise CheckpointInvalid(f"{what}: the stored value is not a session. Delete it, or use another name") from None
     if read.format != FORMAT:
         raise CheckpointInvalid(
-            f"{what} has format {read.format}, but this release of agentbus reads format {FORMAT}. Use the newest "
+            f"{what}: it has format {read.format}, but this release of agentbus reads format {FORMAT}. Use the newest "
             "release"
         )
     return Head(

@@ -373,7 +373,7 @@ def test_a_damaged_session_is_named() -> None:
         bucket = await Bucket.open(ctx.transport, "checkpoints", realm=ctx.realm)
         (part, _) = await bucket.keys("clerk.sessions.*.*")
         await bucket.delete(part)
-        with pytest.raises(CheckpointInvalid, match="session 'anna': a part of it is missing"):
+        with pytest.raises(CheckpointInvalid, match="session 'anna': a part of its history is missing"):
             await history(ctx)
         assert await delete_session(ctx.transport, ctx.realm, "clerk", "anna")
         assert await history(ctx) == []
