@@ -85,7 +85,7 @@ def test_a_path_is_decoded_name_by_name() -> None:
         ("/ipns/example.org?format=raw", "", 404, "nothing is at '/ipns/example.org'"),
         ("/", "", 404, "Content is at /ipfs/CID"),
         ("http://[/ipfs", "", 400, "not a valid URL"),
-        (f"{URL}?{'&'.join('abcdefghijklmnopqrstuvwxyz0123456789')}&a=1{'&b=2' * 40}", "", 400, "no address"),
+        (f"{URL}?{'&'.join('abcdefghijklmnopqrstuvwxyz0123456789')}&a=1{'&b=2' * 40}", "", 400, "not a valid URL"),
     ],
 )
 def test_a_request_for_nothing_that_there_is_says_what_to_write(

@@ -146,7 +146,7 @@ async def test_what_is_not_public_is_not_there(client: Client) -> None:
 
 async def test_a_wrong_request_gets_an_error_in_text(client: Client) -> None:
     status, body = await client.ask("/")
-    assert (status, body[:19]) == (404, b"nothing is at '/': ")
+    assert (status, body[:19]) == (404, b"nothing is at '/'. ")
     assert client.headers["Content-Type"] == "text/plain; charset=utf-8"
     assert (await client.ask(f"/ipfs/{HELLO}"))[0] == 400
     assert (await client.ask(f"/ipfs/{HELLO}?format=raw", Service_Worker="script"))[0] == 400
@@ -233,7 +233,7 @@ async def test_a_full_gateway_says_so(tmp_path: Path) -> None:
     request = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
     async with running(tmp_path, max_connections=1) as client, connected(client.url, request) as reader:
         assert (await reader.readline()).startswith(b"HTTP/1.1 404")
-        assert await client.ask("/") == (503, b"too many clients are connected: try again in some seconds\n")
+        assert await client.ask("/") == (503, b"too many clients are connected. Try again in a few seconds\n")
 
 
 def test_a_full_gateway_says_so_on_uvloop(tmp_path: Path) -> None:

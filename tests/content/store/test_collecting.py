@@ -63,7 +63,8 @@ def test_full_store_removes_copies_and_then_refuses(tmp_path: Path) -> None:
     assert store.has([block("0/0", MIB)[0], block("7/0", MIB)[0]]) == [False, True]
     add(store, "more", count=6, size=MIB)
     with pytest.raises(
-        ContentStoreFull, match=r"14,680,064 of its 16,777,216 are pinned: run `agentbus content unpin`"
+        ContentStoreFull,
+        match=r"14,680,064 of its 16,777,216 bytes are pinned\. To make room, run `agentbus content unpin`",
     ):
         add(store, "too much", count=4, size=MIB)
     assert whole(store, "pinned", count=8, size=MIB)
