@@ -150,15 +150,15 @@ def test_an_event_of_another_kind_of_auction_is_refused(machine: Any, event: Any
 @pytest.mark.parametrize(
     ("make", "named"),
     [
-        (lambda: order(order_id=["1"]), "order_id=.* of type list: give a text"),
-        (lambda: order(trader=np.array(["a"])), "trader=.* of type ndarray: give a text"),
-        (lambda: Bid(bidder={}, amount=1), "bidder=.* of type dict: give a text"),  # type: ignore[arg-type]
+        (lambda: order(order_id=["1"]), "order_id=.* of type list. Pass a string"),
+        (lambda: order(trader=np.array(["a"])), "trader=.* of type ndarray. Pass a string"),
+        (lambda: Bid(bidder={}, amount=1), "bidder=.* of type dict. Pass a string"),  # type: ignore[arg-type]
         (lambda: first_price(closes_s="10"), "closes_s='10': use a number"),  # type: ignore[arg-type]
         (lambda: EnglishAuction(opens_s=None, closes_s=9, opening=1), "opens_s=None"),  # type: ignore[arg-type]
         (lambda: DoubleAuction(closes_s="10"), "closes_s='10'"),  # type: ignore[arg-type]
-        (lambda: commitment(7, "anna", 5, NONCE), "lot=7 is of type int: give a text"),  # type: ignore[arg-type]
+        (lambda: commitment(7, "anna", 5, NONCE), "lot=7 is of type int. Pass a string"),  # type: ignore[arg-type]
         (lambda: commitment("lot", 7, 5, NONCE), "bidder=7 is of type int"),  # type: ignore[arg-type]
-        (lambda: commitment("lot", "anna", 5, "n" * 32), "nonce is of type str: take secrets"),  # type: ignore[arg-type]
+        (lambda: commitment("lot", "anna", 5, "n" * 32), "nonce is of type str. Use secrets"),  # type: ignore[arg-type]
         (lambda: commitment("lot", "anna", 5, 32), "nonce is of type int"),  # type: ignore[arg-type]
     ],
 )
