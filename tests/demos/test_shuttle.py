@@ -56,7 +56,7 @@ def test_with_identities_too_and_plain_lines_and_a_table_where_there_is_no_termi
     assert "killed: detector-1" in done.out
     assert re.search(r"detector-1 │ +\d+ │ +killed │", done.out)
     assert re.search(r"detector-2 │ +\d+ │ +[\d,]+ │ +[\d,]+ │", done.out)
-    assert re.search(r"ROC AUC +0\.9\d{3}\n", done.out)
+    assert re.search(r"ROC AUC +0\.9\d{3}  \(how well", done.out)
     assert "every record was scored exactly once" in done.out
     assert list((tmp_path / "tmp").iterdir()) == [], "keys and all are gone"
     nothing_is_left(tmp_path)
