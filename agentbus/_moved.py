@@ -264,11 +264,22 @@ def program(module: str) -> CodeType:
     return compile(f"import runpy; runpy.run_module({module!r}, run_name='__main__', alter_sys=True)", module, "exec")
 
 
+def released_name(module: str, name: str) -> object:
+    """Return the class, function or constant that `module` had under `name` in a released version."""
+    if not (present := _aliases(module).get(name)):
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+    home, _, present = present.rpartition(".")
+    return getattr(import_module(_path(home) if home else module), present)
+
+
+def _aliases(module: str) -> dict[str, str]:
+    words = next((words for name, words in _entries(_NAMES) if _path(name) == module), ())
+    return {old: new for old, _, new in (word.partition("=") for word in words)}
+
+
 def _add_released_names(module: ModuleType) -> None:
-    for alias in next((aliases for name, aliases in _entries(_NAMES) if _path(name) == module.__name__), ()):
-        old, _, new = alias.partition("=")
-        home, _, name = new.rpartition(".")
-        setattr(module, old, getattr(import_module(_path(home)) if home else module, name))
+    for old in _aliases(module.__name__):
+        setattr(module, old, released_name(module.__name__, old))
         if old not in vars(module).get("__all__", (old,)):
             vars(module)["__all__"].append(old)
 

@@ -239,6 +239,8 @@ class Unauthorized(ConnectionFailed):
     """
 
     code = 401
+    unframed_reply: bool = False
+    """Whether the refusal came without a frame, so that the receiver may still accept a plain request."""
 
 
 class NotYetTrusted(Unauthorized):

@@ -11,7 +11,7 @@ from ._accepted_requests import PendingRequests
 from ._call_registry import WITHOUT_FRAMES, CallRegistry
 from ._decoder import FrameDecoder
 from ._heartbeat_monitor import HeartbeatMonitor
-from ._inbound_message import PART, Inbound, Listener, foreign_error, header
+from ._inbound_message import ERROR_KIND, PART, Inbound, Listener, foreign_error, header
 from ._serialization import LARGE_TYPE, Credit, Frame, Left, Signs, full_name
 
 BROKER_ONLY = ".own.r"
@@ -161,6 +161,8 @@ class ReplyInbox:
         else:
             # The receiver of the frame can't read frames, so none of its calls will get a better answer.
             error = foreign_error(headers, f" ({WITHOUT_FRAMES})")
+            if isinstance(error, Unauthorized):
+                error.unframed_reply = not header(headers or {}, ERROR_KIND)
             text = f"{call.what} was answered without a frame: {WITHOUT_FRAMES}"
             self._calls.failed(first, count, error or SchemaMismatch(text))
 

@@ -32,7 +32,7 @@ def offered(module: str) -> Iterator[tuple[str, Any]]:
     for name in getattr(there, "__all__", vars(there)):
         thing = getattr(there, name)
         home = str(getattr(thing, "__module__", ""))
-        if callable(thing) and name[0] != "_" and home.startswith("agentbus") and "._" not in home:
+        if callable(thing) and name[0] != "_" and home.startswith("agentbus"):
             yield f"{module}.{name}", thing
 
 

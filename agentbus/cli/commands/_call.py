@@ -21,7 +21,6 @@ from contextlib import aclosing
 from functools import partial
 
 from agentbus.errors import DeadlineExceeded, Unauthorized
-from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.observability._terminal import json_text
 from agentbus.transports._interface import Headers
@@ -103,7 +102,7 @@ async def _unsigned(
                     yield part
             return
         except Unauthorized as error:
-            if WITHOUT_FRAMES not in str(error):
+            if not error.unframed_reply:
                 raise  # Otherwise the node accepts only signed frames, but the behavior may accept plain JSON.
     async with aclosing(_plain(link_of(node, arguments), arguments, endpoint, text)) as parts:
         async for part in parts:

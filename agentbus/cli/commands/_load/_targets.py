@@ -25,7 +25,6 @@ from agentbus.load._event_targets import DurableEvents, LiveEvents, StatisticsPo
 from agentbus.load._generator import ScheduledMessage
 from agentbus.load._subscriber_statistics import SubscriberCounts
 from agentbus.load._targets import JsonRequests, Requests, StreamingRequests, Target
-from agentbus.messaging._call_registry import WITHOUT_FRAMES
 from agentbus.runtime._node import Node
 
 from ..._common_options import read_json
@@ -125,7 +124,7 @@ class TargetResolver:
                 raise UsageError(f"agent {agent!r} answers {self._kind!r} in parts: write --pattern parts") from None
             return whole  # Another agent may give a plain reply.
         except Unauthorized as error:
-            if WITHOUT_FRAMES not in str(error):
+            if not error.unframed_reply:
                 raise
             return await self._plain(endpoint.subject)
 
