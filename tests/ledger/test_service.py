@@ -461,14 +461,14 @@ def test_a_cosignature_by_another_key_is_not_taken() -> None:
         await log.append(done(1))
         await sim.sleep(2.0)
         assert log.witnessed is None
-        assert any("another key" in line["event"] for line in sim.logs)
+        assert any("not made with the witness" in line["event"] for line in sim.logs)
 
     Simulation(seed=10).run(scenario)
 
 
 def test_settings_that_cannot_work_are_refused(tmp_path: Path) -> None:
     folder = Folder(tmp_path)
-    with pytest.raises(ConfigurationError, match="a quorum of 2, and 1"):
+    with pytest.raises(ConfigurationError, match="a quorum of 2 cannot be reached with 1"):
         Ledger(folder, LOG, witnesses={"one": ONE_KEY}, config=LedgerConfig(quorum=2))
     with pytest.raises(ConfigurationError, match="COSIGNATURE"):
         Ledger(folder, LOG, witnesses={"one": Key.of(ONE)})

@@ -156,7 +156,7 @@ async def test_durable_work_waits_for_who_has_expired_and_could_not_be_renewed(w
                 ):
                     with pytest.raises(
                         Unauthorized,
-                        match=r"has expired(, and no enroller has renewed it yet|\. Run agentbus identity enroll again)",
+                        match=r"has expired(, and no enroller has renewed it yet|\. Run agentbus identity enroll)",
                     ):
                         await speaking
                 assert worker.done == [1]
