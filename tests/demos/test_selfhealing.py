@@ -58,7 +58,7 @@ def test_with_identities_it_heals_as_well(tmp_path: Path) -> None:
 
 def test_interrupted_it_ends_everything(tmp_path: Path) -> None:
     process = start(DEMO, *SMALL, home=tmp_path)
-    workers = f"{DEMO}.worker"
+    workers = f"{DEMO}._worker"
     until(lambda: len(processes_with(workers, parent=process.pid)) >= 4, "its agents have been started")
     process.send_signal(signal.SIGINT)
     assert finish(process).status == 130

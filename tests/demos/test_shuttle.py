@@ -170,9 +170,9 @@ def test_a_desk_that_dies_is_a_failed_run_that_says_so(long_file: str, tmp_path:
 
 async def test_its_agents_run_by_hand(tmp_path: Path, broker: NatsServer) -> None:
     words = [
-        ("desk:AlarmDesk", ()),
-        ("detector:Detector", ("--name", "detector-1")),
-        ("feeder:Feeder", ("--set", "limit=1000")),
+        ("_alarm_agent:AlarmDesk", ()),
+        ("_detector:Detector", ("--name", "detector-1")),
+        ("_feeder:Feeder", ("--set", "limit=1000")),
     ]
     viewer = Viewer()
     async with Node(broker.url, realm="hand", agents=[viewer]) as node:
