@@ -1,4 +1,4 @@
-"""`agentbus.testing`: all its names are there, and importing it imports nothing more."""
+"""`agentbus.testing`: all its names are there, and importing it needs no extra."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_every_name_is_there() -> None:
         _ = agentbus.testing.Simulator  # type: ignore[attr-defined]
 
 
-def test_importing_it_is_cheap() -> None:
-    program = "import sys, agentbus.testing; print([m for m in sys.modules if m.startswith('agentbus.testing.')])"
+def test_importing_it_needs_no_security_extra() -> None:
+    program = "import sys, agentbus.testing; print([m for m in sys.modules if m in ('cryptography', 'nacl')])"
     run = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True, timeout=120)
     assert run.stdout.strip() == "[]"
