@@ -62,7 +62,7 @@ def test_an_old_python() -> None:
     assert ast.parse(source.read_text(), feature_version=(3, 8)), "it gets as far as saying it"
     code = "import sys; sys.version_info, sys.version = (3, 10, 13), '3.10.13 (main)'; import agentbus"
     ended = subprocess.run([sys.executable, "-c", code], cwd=source.parents[1], capture_output=True, check=False)
-    assert b"agentbus needs Python 3.11 or newer, and this is Python 3.10.13: make an environment" in ended.stderr
+    assert b"agentbus needs Python 3.11 or newer, and this is Python 3.10.13. Create an environment" in ended.stderr
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_a_behavior(decorator: str, method: str, text: str) -> None:
     [
         ("await node.publish('text')", f"'text' is not a protobuf message: write {STRING}(value='text'), or declare"),
         ("await node.publish(Ask)", "is not a protobuf message: write Ask(...)"),
-        ("await node.publish(Ask(), topic=3)", "topic 3 is not a text: write '3'"),
+        ("await node.publish(Ask(), topic=3)", "topic 3 is not a string. Instead, write '3'"),
         ("await node.request('text', Ask, to='shop')", f"write {STRING}(value='text'), or declare"),
         (
             "await node.request(Ask(), to='shop')",
@@ -152,11 +152,11 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
     ("words", "text"),
     [
         (["shop", "greet", '{"value": "world"}'], """write '"world"'"""),
-        (["shop", "greet", "world"], """write it between single quotes, '"world"'"""),
-        (["shop", "greet", "{name: world}"], """write it between single quotes, '"text"'"""),
+        (["shop", "greet", "world"], """write it between single quotes, as in '"world"'"""),
+        (["shop", "greet", "{name: world}"], """write it between single quotes, as in '"text"'"""),
         (["shop", "greet", "3"], """write '"3"'"""),
         (["shop", "greet"], """write '"text"'"""),
-        (["shop", "count", "many"], "write it between single quotes, 1"),
+        (["shop", "count", "many"], "write it between single quotes, as in 1"),
         (["shop", "tell", '{"txt": "a"}'], """no field named "txt" at "Ask". Available Fields"""),
         (["shop", "tell", '{"txt": "a"}'], """write '{"text": "text"}'"""),
         (["shop", "tell", '{"text": 3}'], """write '{"text": "text"}'"""),

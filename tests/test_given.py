@@ -68,7 +68,7 @@ def test_one_name_is_not_its_letters() -> None:
 def test_a_time_is_no_duration() -> None:
     for seconds in (time.time(), time.time() + 3600, time.time() * 1000, time.time() - 9 * 365 * 86400):
         assert given.is_time(seconds)
-        with pytest.raises(ConfigurationError, match=r"for_s=.* is a time\. Pass the number of seconds from now"):
+        with pytest.raises(ConfigurationError, match=r"for_s=.* is a timestamp, not a duration\. Give the number"):
             given.check_duration("for_s", seconds)
     for seconds in (0.0, 3600.0, 1e9, 30 * 365 * 86400.0, float("inf")):
         given.check_duration("limit_s", seconds)
@@ -119,8 +119,8 @@ def test_numbers_of_any_type(meant: Any, whole: int | None, real: float | None) 
             np.array([1, 2]),
             r"at=array\(\[1, 2\]\): use a number. To get one element of an array, write array\[0\]\.item\(\)",
         ),
-        (datetime(2030, 1, 1, tzinfo=UTC), r"at=datetime.*: use a number, its \.timestamp\(\)"),
-        (timedelta(seconds=5), r"use a number, its \.total_seconds\(\)"),
+        (datetime(2030, 1, 1, tzinfo=UTC), r"at=datetime.*: use a number, such as the result of its \.timestamp\(\)"),
+        (timedelta(seconds=5), r"use a number, such as the result of its \.total_seconds\(\)"),
         ("5" * 999, r"at='5{79}\.\.\.: use a number$"),
     ],
 )

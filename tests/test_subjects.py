@@ -73,7 +73,7 @@ def test_whatever_passes_the_check_is_one_to_n_plain_tokens(text: str) -> None:
         ("a.b\u00a0c", False, "contains whitespace"),
         ("a.b\x00", False, "contains whitespace"),
         ("a*.b", True, "contains whitespace or one of"),
-        ("a.\ud800", False, "can't be written in UTF-8"),
+        ("a.\ud800", False, "cannot be encoded in UTF-8"),
     ],
 )
 def test_a_wrong_subject_is_refused_and_told_why(subject: str, pattern: bool, says: str) -> None:

@@ -343,7 +343,7 @@ def test_a_list_or_a_map_has_no_default_but_an_empty_one(annotation, factory, de
 
 
 def test_what_else_there_is_in_a_class_is_refused():
-    with pytest.raises(DefinitionError, match=r"Wrong.warm: .* write a function, `def warm\(message: Wrong\)`"):
+    with pytest.raises(DefinitionError, match=r"Wrong.warm: .* Write a function instead: `def warm\(message: Wrong\)`"):
 
         class Wrong(Message):
             celsius: float
@@ -384,7 +384,9 @@ def test_a_second_declaration_with_other_fields_is_refused():
 
 
 def test_a_message_of_a_proto_file_is_not_declared_again():
-    with pytest.raises(DefinitionError, match=r"is there already, from google/protobuf/timestamp\.proto: import it"):
+    with pytest.raises(
+        DefinitionError, match=r"is already defined in google/protobuf/timestamp\.proto\. Either import it"
+    ):
 
         class Timestamp(Message, package="google.protobuf"):
             seconds: int
@@ -392,7 +394,7 @@ def test_a_message_of_a_proto_file_is_not_declared_again():
 
 @pytest.mark.parametrize("package", ["a-b", "a..b", ".", "1a", "ä"])
 def test_a_package_that_is_none_is_refused(package):
-    with pytest.raises(DefinitionError, match="write letters, digits and _"):
+    with pytest.raises(DefinitionError, match="Use letters, digits and _"):
 
         class Wrong(Message, package=package):
             x: int

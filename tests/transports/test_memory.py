@@ -143,7 +143,7 @@ async def test_what_is_sent_in_one_turn_is_bounded_and_writable_waits() -> None:
 async def test_a_smaller_payload_limit_can_be_set() -> None:
     transport = await connected(MemoryBroker(max_payload=100))
     transport.send("a", bytes(100))
-    with pytest.raises(PayloadTooLarge, match="101 bytes of body and headers, 100 are allowed"):
+    with pytest.raises(PayloadTooLarge, match="101 bytes of body and headers, but only 100 are allowed"):
         transport.send("a", bytes(101))
     with pytest.raises(PayloadTooLarge):
         await transport.store("a", bytes(90), message_id="1")

@@ -181,7 +181,9 @@ async def test_a_consumer_whose_times_differ_is_changed(nats_server: NatsServer,
     (await transport.consume(consumer(), Jobs())).stop()
     await transport.consume(consumer(ack_wait_s=2.5), Jobs())
     assert (await api(transport, "CONSUMER.INFO.log.billing"))["config"]["ack_wait"] == 2_500_000_000
-    with pytest.raises(StorageFailed, match=r"'billing' of stream 'log' hears \['log.>'\], not \['log.a', 'log.b'\]"):
+    with pytest.raises(
+        StorageFailed, match=r"'billing' of stream 'log' has the filters \['log.>'\], not \['log.a', 'log.b'\]"
+    ):
         await transport.consume(consumer(filters=("log.a", "log.b")), Jobs())
     await transport.consume(consumer(name="two", filters=("log.a", "log.b")), Jobs())
     await transport.consume(consumer(name="two", filters=("log.b", "log.a")), Jobs())

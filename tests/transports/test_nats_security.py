@@ -204,5 +204,5 @@ async def test_a_subscription_too_many_is_told(nats_servers: Servers, connect: C
     transport = await connect(f"nats://shop:shop@{server.where}")
     for number in range(5):
         transport.subscribe(f"a.{number}", Heard())
-    with pytest.raises(Unauthorized, match=r"takes no more subscriptions .*max_subscriptions"):
+    with pytest.raises(Unauthorized, match=r"accepts no more subscriptions .*max_subscriptions"):
         await transport.flush()

@@ -89,7 +89,7 @@ async def test_a_stream_opens_again_where_no_other_one_would_have_room(
     await Bucket.open(transport, "b", max_bytes=60 * MIB, history=3)
     await Bucket.open(transport, "b")
     assert await config(transport, "KV_agentbus_b") == before
-    with pytest.raises(StorageFailed, match="'KV_agentbus_c' could not be made: insufficient storage"):
+    with pytest.raises(StorageFailed, match="'KV_agentbus_c' could not be created: insufficient storage"):
         await Bucket.open(transport, "c", max_bytes=60 * MIB)
 
 

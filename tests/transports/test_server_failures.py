@@ -49,7 +49,7 @@ def test_the_variable_comes_first(tmp_path: Path) -> None:
         (None, "which is not an executable file. Correct or unset"),
         ("echo hello", "is not a nats-server"),
         ("exit 3", "is not a nats-server"),
-        ("echo 'nats-server: v2.13.9'", r"is version 2\.13\.9, 2\.14 is needed"),
+        ("echo 'nats-server: v2.13.9'", r"is version 2\.13\.9, but 2\.14 is needed"),
     ],
 )
 async def test_a_wrong_binary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str | None, said: str) -> None:
@@ -117,5 +117,5 @@ async def test_a_folder_that_lets_others_in_is_refused(tmp_path: Path) -> None:
 
 async def test_a_folder_that_cant_be_made(tmp_path: Path) -> None:
     (tmp_path / "server").write_text("a file")
-    with pytest.raises(ServerFailed, match=r"can't make .*/server/default .*set AGENTBUS_HOME"):
+    with pytest.raises(ServerFailed, match=r"can't create .*/server/default .*set AGENTBUS_HOME"):
         await acquire(home=tmp_path)
