@@ -7,6 +7,13 @@ import pytest
 
 from . import api
 
+WORKERS = (
+    "answering.RequestWorker",
+    "approving.ApprovedWorker",
+    "durable.DurableWorker",
+    "worker.EventWorker",
+    "worker.Worker",
+)
 ACCEPTED = {
     "53957e3": {
         # Only a node creates contexts.
@@ -16,7 +23,26 @@ ACCEPTED = {
         # None means 1 for every handler that this release could have.
         "agentbus.rpc concurrency: default 1.0 became None",
     },
-    "423dd8fd": set(),
+    "423dd8fd": {
+        # The internal hooks of the shortcut for memory://, which runs the same code as NATS.
+        *(f"agentbus.{worker}.{hook} is missing" for worker in WORKERS for hook in ("beginnings", "idle", "offer_one")),
+        *(
+            f"agentbus.{transport}.{hook} is missing"
+            for transport in ("testing.process.SimulatedTransport", "transports.memory.MemoryTransport")
+            for hook in ("at_once", "hand", "hands_over", "hear")
+        ),
+        *(f"agentbus.transports.memory_exchange.Exchange.{hook} is missing" for hook in ("busy", "chosen")),
+        *(f"agentbus.transports.memory_routes.Interest.{hook} is missing" for hook in ("kind", "near", "take")),
+        "agentbus.transports.memory_routes.Route.near is missing",
+        "agentbus.bus.Bus.listen has no parameter find",
+        "agentbus.bus.Bus.near is missing",
+        "agentbus.bus.Bus.within_process is missing",
+        "agentbus.inbound.Inbound has no parameter inbox",
+        "agentbus.port.Port.reply has no parameter more",
+        # This default is a help text.
+        "agentbus.cli.arguments.add_link realm_help: default 'the realm' became "
+        "'the realm, which is the namespace that a group of agents shares'",
+    },
 }
 
 
