@@ -1,0 +1,178 @@
+"""Checks that every request passes before it reaches a route.
+
+A page in a browser can send requests to a server on the same machine, directly or by DNS rebinding. The ``Origin``
+and ``Host`` headers reveal both. Bodies are read here, so that no parser sees one that is too large or too deep.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from itertools import accumulate
+from urllib.parse import unquote, urlsplit
+
+from starlette.applications import Starlette
+from starlette.datastructures import Headers
+from starlette.exceptions import HTTPException
+from starlette.middleware import Middleware
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import BaseRoute, Match
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ..errors import ConfigurationError
+
+MAX_BODY_BYTES = 4 << 20
+MAX_JSON_DEPTH = 64
+DISCARD_S = 2.0
+"""Seconds for which we discard a body that is too large. Many clients read the response only after sending."""
+_NOT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
+_DEPTH_CHANGE = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
+
+
+def web_app(
+    routes: Sequence[BaseRoute],
+    *,
+    host: str = "127.0.0.1",
+    public_url: str | None = None,
+    max_body_bytes: int = MAX_BODY_BYTES,
+    middleware: Sequence[Middleware] = (),
+) -> Starlette:
+    """Build an application that checks each request. An `HTTPException` from a route becomes an `error_response`.
+
+    Args:
+        routes: The routes, without the path prefix of `public_url`.
+        host: The address that the server listens on. Loopback names and the machine's own addresses are accepted too.
+        public_url: The address of a proxy in front of the server. The proxy may remove the path prefix or keep it.
+        max_body_bytes: Larger bodies receive status 413.
+        middleware: Runs after the checks of ``Host`` and ``Origin``, and before the body is read.
+    """
+    checks = [
+        Middleware(_AddressCheck, routes, host, checked_public_url(public_url)),
+        *middleware,
+        Middleware(_BodyCheck, max_body_bytes),
+    ]
+    app = Starlette(routes=routes, middleware=checks, exception_handlers={HTTPException: _render})
+    app.router.redirect_slashes = False  # The redirect would name the address behind the proxy.
+    return app
+
+
+def error_response(status: int, message: str, headers: Mapping[str, str] | None = None, kind: str = "") -> Response:
+    """Return an error as JSON, in the form that OpenAI's clients display."""
+    text = message.encode(errors="replace").decode()  # It may quote a lone surrogate from the request.
+    return JSONResponse({"error": {"message": text, "type": kind or "HttpError", "code": status}}, status, headers)
+
+
+def is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def checked_public_url(url: str | None) -> str:
+    """Return `url` without a final slash, or an empty string for None. Raises `ConfigurationError` if it is invalid."""
+    if not url:
+        return ""
+    scheme, host, _ = _origin(url)
+    if scheme not in {"http", "https"} or not host or set(url) & set("?#@ "):
+        raise ConfigurationError(
+            f"{url!r} is not a valid --public-url (public_url=). Write it like https://example.org/agents"
+        )
+    return url.rstrip("/")
+
+
+def _origin(url: str) -> tuple[str, str, int]:
+    """Return the scheme, host and port of a URL. They are empty if the URL is malformed."""
+    try:
+        parts = urlsplit(url)
+        return parts.scheme, parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
+    except ValueError:
+        return "", "", 0
+
+
+async def _render(request: Request, error: Exception) -> Response:
+    assert isinstance(error, HTTPException)
+    return error_response(error.status_code, error.detail, error.headers)
+
+
+class _AddressCheck:
+    """Refuses a foreign ``Host`` or ``Origin``, and removes the path prefix of the public URL."""
+
+    def __init__(self, app: ASGIApp, routes: Sequence[BaseRoute], host: str, public_url: str) -> None:
+        self._app, self._routes = app, routes
+        self._public = _origin(public_url) if public_url else None
+        self._hosts = {host.lower(), _origin(public_url)[1]} - {""}
+        self._prefix = unquote(urlsplit(public_url).path)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        app = self._refusal(scope) or self._app
+        await app(self._without_prefix(scope), receive, send)
+
+    def _refusal(self, scope: Scope) -> Response | None:
+        headers = Headers(scope=scope)
+        host, origin = headers.get("host", ""), headers.get("origin")
+        own = _origin(f"{scope['scheme']}://{host}")
+        remedy = "If clients use this address, start the server with it as --public-url (public_url= in Python)"
+        if "@" in host or not (own[1] in self._hosts or is_loopback(own[1]) or own[1] == scope["server"][0]):
+            return error_response(421, f"the Host {host!r} is not an address of this server. {remedy}")
+        if origin is not None and _origin(origin) not in (own, self._public):
+            return error_response(403, f"the Origin {origin!r} is not an address of this server. {remedy}")
+        return None
+
+    def _without_prefix(self, scope: Scope) -> Scope:
+        if not self._prefix or not f"{scope['path']}/".startswith(f"{self._prefix}/"):
+            return scope
+        # A prefix such as /agents can also be the start of a route, if the proxy has removed the prefix already.
+        inner = {**scope, "path": scope["path"].removeprefix(self._prefix) or "/"}
+        return inner if any(route.matches(inner)[0] is not Match.NONE for route in self._routes) else scope
+
+
+class _BodyCheck:
+    """Reads the whole body, and refuses one that is too large or nested too deeply."""
+
+    def __init__(self, app: ASGIApp, max_bytes: int) -> None:
+        self._app, self._max_bytes = app, max_bytes
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            unread = [await self._read(Request(scope, receive))]
+        except ClientDisconnect:
+            return
+        except HTTPException as error:
+            await error_response(error.status_code, error.detail)(scope, receive, send)
+            return
+
+        async def replay() -> Message:
+            return {"type": "http.request", "body": unread.pop(), "more_body": False} if unread else await receive()
+
+        await self._app(scope, replay, send)
+
+    async def _read(self, request: Request) -> bytes:
+        too_large = f"the body is larger than {self._max_bytes:,} bytes. Send less in one request"
+        announced = int(request.headers.get("content-length", 0))
+        if announced > self._max_bytes and "expect" in request.headers:
+            raise HTTPException(413, too_large)
+        body, chunks = bytearray(), request.stream()
+        async for chunk in chunks:
+            body += chunk
+            if max(announced, len(body)) > self._max_bytes:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(DISCARD_S):
+                        async for _ in chunks:
+                            pass
+                raise HTTPException(413, too_large)
+        if _is_too_deep(whole := bytes(body)):
+            raise HTTPException(400, f"the JSON is nested more than {MAX_JSON_DEPTH} levels deep. Send flatter data")
+        return whole
+
+
+def _is_too_deep(body: bytes) -> bool:
+    """Measure the nesting without recursion. Brackets inside strings do not count."""
+    if body.count(b"[") + body.count(b"{") <= MAX_JSON_DEPTH:
+        return False
+    outside_strings = b"".join(body.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')[::2])
+    brackets = outside_strings.translate(None, _NOT_BRACKETS)
+    return max(accumulate(map(_DEPTH_CHANGE.__getitem__, brackets)), default=0) > MAX_JSON_DEPTH
