@@ -9,8 +9,8 @@ import pytest
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from agentbus import ConfigurationError
 from agentbus._web import WebServer, web_app
+from agentbus.errors import ConfigurationError
 
 
 async def size(request):
