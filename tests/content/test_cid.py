@@ -76,7 +76,7 @@ def test_each_address_is_read_as_it_was_written(digest: bytes, codec: int) -> No
     ("text", "says"),
     [
         ("", "no address was given. Give one such as"),
-        ("ipfs://", "no address"),
+        ("ipfs://", "not an IPFS address"),
         ("cat.jpg", "'cat.jpg' is not an IPFS address. Copy the whole address"),
         (TEXT[:-9], "is too short for an address|cut short"),
         (f"{TEXT}aaaaaaaa", "longer than an address"),
@@ -85,7 +85,7 @@ def test_each_address_is_read_as_it_was_written(digest: bytes, codec: int) -> No
         ("/ipns/docs.ipfs.tech", "not an IPFS address"),
         (f"ipfs://{TEXT}/photos/cat.jpg", f"names 'photos/cat.jpg' in a folder. Give only the address, {TEXT}"),
         ("bafyreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy", "an address of dag-cbor"),
-        ("QMUNLLSPACCZ1VLXQVKXQQLX5R1X345QQFHBSF67HVA3NN", "no address"),
+        ("QMUNLLSPACCZ1VLXQVKXQQLX5R1X345QQFHBSF67HVA3NN", "not an IPFS address"),
         ("f01551b20" + DIGEST.hex(), "a hash function other than SHA-256"),
         ("f03551220" + DIGEST.hex(), "its version is 3"),
     ],

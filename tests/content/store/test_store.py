@@ -168,7 +168,7 @@ def test_dropped_tree_can_not_be_finished(store: BlockStore, tmp_path: Path) -> 
     other.drop(tree)
     other.close()
     store.write(tree, *block(2))
-    with pytest.raises(ContentFailed, match="add it again"):
+    with pytest.raises(ContentFailed, match="Add it again"):
         store.finish(tree, root, 1000)
     assert store.has([root, block(2)[0]]) == [False, False]
 
