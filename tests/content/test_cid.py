@@ -76,7 +76,7 @@ def test_each_address_is_read_as_it_was_written(digest: bytes, codec: int) -> No
     ("text", "says"),
     [
         ("", "no address was given. Give one such as"),
-        ("ipfs://", "not an IPFS address"),
+        ("ipfs://", "no address was given"),
         ("cat.jpg", "'cat.jpg' is not an IPFS address. Copy the whole address"),
         (TEXT[:-9], "is too short for an address|cut short"),
         (f"{TEXT}aaaaaaaa", "longer than an address"),
