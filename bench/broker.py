@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from agentbus.testing._cluster import free_ports
-from agentbus.transports.embedded._server_binary import find_server
+from agentbus.transports.embedded._guardian_launcher import find_server
 
 START_S = 60.0
 SERVE = '"$@" & server=$!; read how; kill -${how:-TERM} $server; wait $server'

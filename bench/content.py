@@ -30,7 +30,7 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from agentbus.transports.embedded._server_binary import find_server
+from agentbus.transports.embedded._guardian_launcher import find_server
 
 from .broker import nats_server
 from .processes import Child, child

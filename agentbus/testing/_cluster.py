@@ -26,7 +26,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from ..errors import ServerFailed
-from ..transports.embedded._server_binary import find_server
+from ..transports.embedded._guardian_launcher import find_server
 from ..transports.embedded._server_guardian import die_with_parent
 
 POLL_S = 0.02

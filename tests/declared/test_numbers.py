@@ -60,7 +60,7 @@ def test_two_names_of_one_number_are_told():
     one, other = colliding()
     body = {"__module__": __name__, "__qualname__": "Both", "__annotations__": {one: int, other: int}}
     with pytest.raises(
-        DefinitionError, match=f"Both.{other}: the field '{one}' has the number .* `field\\(number=1\\)`"
+        DefinitionError, match=f"Both.{other}: the field '{one}' also has the number .* `field\\(number=1\\)`"
     ):
         type(Message)("Both", (Message,), dict(body), package="numbers")
     kept = type(Message)("Both", (Message,), {**body, other: field(number=1)}, package="numbers")

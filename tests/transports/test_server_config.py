@@ -11,7 +11,7 @@ import pytest
 from agentbus.errors import ConfigurationError, ServerFailed, UnknownScheme
 from agentbus.transports.embedded._config import ServerOptions, embedded_folder, render, server_folder, state_home
 from agentbus.transports.embedded._file_lock import make_private, try_lock
-from agentbus.transports.embedded._server_binary import find_server
+from agentbus.transports.embedded._guardian_launcher import find_server
 
 
 def test_state_home(tmp_path: Path) -> None:

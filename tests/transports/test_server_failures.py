@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from agentbus.errors import ServerFailed
-from agentbus.transports.embedded import _server_binary as server_binary
+from agentbus.transports.embedded import _guardian_launcher as server_binary
+from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server import acquire
-from agentbus.transports.embedded._server_binary import find_server
 from tests.transports.server_world import processes_in, until
 
 

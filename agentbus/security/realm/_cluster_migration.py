@@ -22,7 +22,7 @@ from typing import Any
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed
 from ...transports._interface import NO_RESPONDERS, Headers
-from ...transports.embedded._server_binary import find_server
+from ...transports.embedded._guardian_launcher import find_server
 from ...transports.embedded._server_guardian import free_port, listen_once
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, write_secret

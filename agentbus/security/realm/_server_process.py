@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from ...errors import NotConnected, ServerFailed
-from ...transports.embedded._server_binary import find_server
+from ...transports.embedded._guardian_launcher import find_server
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import trusting
 from ._folder import RealmFolder

@@ -26,11 +26,11 @@ from agentbus.transports.embedded._guardian_launcher import (
     answers,
     failure_stamp,
     failure_text,
+    find_server,
     late_text,
     read_address,
     spawn,
 )
-from agentbus.transports.embedded._server_binary import find_server
 from agentbus.transports.embedded._server_guardian import CONFIG, GUARDIAN_LOCK, LOG, write_private
 
 if TYPE_CHECKING:
