@@ -149,7 +149,7 @@ async def publishes(mine: str, theirs: str) -> None:
         assert await agent.next() == "warm"
 
 
-@of("hear events")
+@of("receive events")
 async def hears(mine: str, theirs: str) -> None:
     agent = Hearing()
     async with worker(mine, agent), other(theirs) as node:
@@ -157,13 +157,13 @@ async def hears(mine: str, theirs: str) -> None:
         assert await agent.next() == "warm"
 
 
-@of("ask agents")
+@of("send requests")
 async def asks(mine: str, theirs: str) -> None:
     async with other(theirs, Answering()), worker(mine) as node:
         await ask(node)
 
 
-@of("answer agents")
+@of("answer requests")
 async def answers(mine: str, theirs: str) -> None:
     async with worker(mine, Answering()), other(theirs) as node:
         await ask(node)
@@ -196,7 +196,7 @@ async def stores(mine: str, theirs: str) -> None:
         assert await node.publish(StringValue(value="due"), durable=True, timeout_s=WITHIN_S)
 
 
-@of("hear durable events")
+@of("receive durable events")
 async def bills(mine: str, theirs: str) -> None:
     agent = Billing()
     async with other(theirs, EarlierBilling()):

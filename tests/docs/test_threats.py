@@ -17,4 +17,4 @@ def test_each_threat_is_mapped_and_each_test_is_there() -> None:
     assert [name for name in sorted(named) if not (ROOT / "tests" / name).is_file()] == []
     for line in text.splitlines():
         if re.match(r"\| (T|ASI)\d", line):
-            assert "`" in line.rsplit("|", 2)[1] or "not ours" in line or "as T17" in line, line
+            assert "`" in line.rsplit("|", 2)[1] or "out of scope" in line or "as T17" in line, line

@@ -1,0 +1,73 @@
+"""MkDocs hooks that build the site from pages that are written for a repository browser.
+
+The pages link to each other by their paths in the repository, and some of them, such as README.md and the pages of
+the examples, are outside docs/. These hooks add such files to the site and rewrite the links.
+"""
+
+import posixpath
+import re
+from pathlib import Path
+
+from mkdocs.structure.files import File
+from pymdownx.slugs import slugify
+
+ROOT = Path(__file__).parents[1]
+OUTSIDE_PAGES = ("*.md", "examples/**/README.md", "agentbus/demos/**/README.md")
+CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?=[)#])", re.MULTILINE | re.DOTALL)
+SEARCH_BOOSTS = {"reference/": 0.1, "CHANGELOG": 0.3, "benchmarks": 0.3, "architecture": 0.3, "wire": 0.3}
+"""Search ranks these pages below the guides, which explain the same terms."""
+
+
+def site_path(path):
+    """Return the place on the site for a file of the repository. Source files are served as plain text."""
+    if path == "README.md":
+        return "index.md"
+    if path.endswith((".py", ".proto", ".toml")):
+        return f"{path}.txt"
+    return path.removeprefix("docs/")
+
+
+def link_target(page, link):
+    """Return the repository path that a link on a page refers to."""
+    return posixpath.normpath(posixpath.join(page.parent.relative_to(ROOT).as_posix(), link))
+
+
+def on_config(config):
+    """Use GitHub's heading anchors, and list the generated reference pages in the navigation."""
+    config.mdx_configs["toc"]["slugify"] = slugify(case="lower")
+    generated = sorted((ROOT / "docs" / "reference").glob("[a-z]*.md"), key=_title)
+    [reference] = [section["Reference"] for section in config.nav if "Reference" in section]
+    reference[reference.index({"API": "reference/*"})] = {"API": [f"reference/{page.name}" for page in generated]}
+
+
+def _title(page):
+    return next(line for line in page.read_text("utf-8").splitlines() if line.startswith("# "))
+
+
+def on_files(files, config):
+    """Add the pages outside docs/, and the images and source files that any page links to."""
+    outside = [page for pattern in OUTSIDE_PAGES for page in ROOT.glob(pattern)]
+    paths = {page.relative_to(ROOT).as_posix() for page in outside}
+    for page in (*outside, *(ROOT / "docs").rglob("*.md")):
+        links = [found["path"] for found in CODE_OR_LINK.finditer(page.read_text("utf-8")) if found["path"]]
+        paths.update(link_target(page, link) for link in links)
+    for path in sorted(paths):
+        if not path.startswith(("docs/", "../")) and (ROOT / path).is_file():
+            files.append(File.generated(config, site_path(path), abs_src_path=str(ROOT / path)))
+
+
+def on_page_markdown(markdown, page, **_):
+    """Rewrite a page's links to the paths of the site."""
+    source, uri = Path(page.file.abs_src_path), page.file.src_uri
+
+    def rewrite(found):
+        if not found["path"]:
+            # GitHub needs pipes escaped in the code spans of a table. Python-Markdown would show the backslash.
+            return found[0] if found[0].startswith("```") else found[0].replace("\\|", "|")
+        target = site_path(link_target(source, found["path"]))
+        return f"]({posixpath.relpath(target, posixpath.dirname(uri) or '.')}"
+
+    for prefix, boost in SEARCH_BOOSTS.items():
+        if uri.startswith(prefix):
+            page.meta["search"] = {"boost": boost}
+    return CODE_OR_LINK.sub(rewrite, markdown)

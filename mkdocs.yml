@@ -1,0 +1,118 @@
+site_name: agentbus
+site_description: An asyncio framework for networks of agents
+site_dir: build/site
+strict: true
+use_directory_urls: false
+exclude_docs: |
+  *.py
+  __pycache__/
+hooks:
+  - docs/site_hooks.py  # adds the pages outside docs/ and the list of reference pages
+
+theme:
+  name: material
+  font: false  # the site loads nothing from other hosts
+  features: [navigation.tabs, navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+
+plugins:
+  - search:
+      pipeline: [stemmer, stopWordFilter, trimmer]
+
+markdown_extensions:
+  - tables
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Start:
+      - Overview: index.md
+      - Installation: install.md
+      - Tutorial: tutorial.md
+      - Known limitations: KNOWN_LIMITATIONS.md
+  - Concepts: concepts.md
+  - Guides:
+      - Messaging:
+          - guides/messages.md
+          - guides/requests.md
+          - guides/streaming.md
+          - guides/events.md
+          - guides/jobs.md
+      - Running agents:
+          - guides/lifecycle.md
+          - guides/middleware.md
+          - guides/testing.md
+          - guides/command-line.md
+      - Language models:
+          - guides/conversations.md
+          - guides/team.md
+          - guides/turns.md
+      - Integrations:
+          - guides/fastapi.md
+          - guides/clients.md
+      - Data and learning:
+          - guides/storage.md
+          - guides/content.md
+          - guides/content-files.md
+          - guides/blackboard.md
+          - guides/learning.md
+          - guides/learning-models.md
+      - Markets:
+          - guides/economics.md
+          - guides/auctions.md
+          - guides/order-book.md
+          - guides/assignment.md
+          - guides/reputation.md
+          - guides/escrow.md
+          - guides/agreements.md
+      - Fault tolerance:
+          - guides/membership.md
+          - guides/aggregation.md
+          - guides/detection.md
+          - guides/detectors.md
+          - guides/healing.md
+          - guides/sharding.md
+      - Security:
+          - guides/identities.md
+          - guides/permissions.md
+          - guides/admission.md
+          - guides/signed-traffic.md
+          - guides/scores.md
+          - guides/approvals.md
+          - guides/encryption.md
+          - guides/audit-log.md
+  - Examples:
+      - examples/README.md
+      - agentbus/demos/selfhealing/README.md
+      - examples/compute/README.md
+      - examples/couriers/README.md
+      - examples/energy/README.md
+      - examples/banks/README.md
+      - examples/hospitals/README.md
+  - Operations:
+      - deployment.md
+      - configuration.md
+      - guides/operating-a-realm.md
+      - upgrading.md
+      - SECURITY.md
+      - benchmarks.md
+      - CHANGELOG.md
+  - Reference:
+      - reference/README.md
+      - API: reference/*
+      - glossary.md
+      - wire.md
+      - architecture.md
+      - CONTRIBUTING.md
