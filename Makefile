@@ -24,7 +24,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and demos start hundreds of programs. Without bytecode each would compile all that it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo heal test oldest released interop clients torch llama hub check bench proto reference docs format pins coverage clean
+.PHONY: demo heal test oldest released interop clients torch llama hub check bench proto reference docs site site-search format pins coverage clean
 
 demo: $(READY)  ## the main job: agents in several processes watch the Shuttle's telemetry
 	$(BIN)/agentbus demo $(ARGS)
@@ -70,6 +70,13 @@ reference: $(READY)  ## docs/reference/ from the docstrings, the parsers and the
 
 docs: $(READY)  ## runs every code block of README and docs/
 	$(BIN)/python -m pytest tests/docs $(ARGS)
+
+site: $(READY)  ## the documentation site, in build/site; a broken link fails the build
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+
+site-search: $(READY)  ## the site's own search code finds the right pages (needs Node.js)
+	@command -v node >/dev/null || { echo "node is missing. Install Node.js 20 or newer."; exit 1; }
+	$(BIN)/python -m pytest tests/docs/check_site.py $(ARGS)
 
 released: $(READY) $(RELEASED)/.ready  ## the last release beside this version, and the data that it stores
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
