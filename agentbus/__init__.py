@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from .agents._bidding_policies import competitive, cooperative, hybrid
     from .agents._context import Context, Delivery
     from .agents._decorators import every, lifespan, on, on_start, on_stop, rpc
+    from .agents._descriptions import AgentDescription, BehaviorDescription
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
     from .bidding._award_rules import lowest_bid, second_price
@@ -51,10 +52,12 @@ if TYPE_CHECKING:
 __all__ = [
     "Agent",
     "AgentBusError",
+    "AgentDescription",
     "AllFailed",
     "Answer",
     "Answers",
     "Backoff",
+    "BehaviorDescription",
     "Busy",
     "Context",
     "DeadlineExceeded",
@@ -117,6 +120,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.agents._bidding_policies": ("competitive", "cooperative", "hybrid"),
             "agentbus.agents._context": ("Context", "Delivery"),
             "agentbus.agents._decorators": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
+            "agentbus.agents._descriptions": ("AgentDescription", "BehaviorDescription"),
             "agentbus.agents._streamed_replies": ("Answer", "Answers"),
             "agentbus.agents._supervision": ("Supervision",),
             "agentbus.bidding._award_rules": ("lowest_bid", "second_price"),

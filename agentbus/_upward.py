@@ -21,7 +21,8 @@ _EXPORTS = {
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.storage.leases._locks": ("RealmLocks",),
-    "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow"),
+    "agentbus.storage.turns._client": ("DurableRpc", "cancel", "follow", "turn_state"),
+    "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
     from .storage.turns._client import DurableRpc as DurableRpc
     from .storage.turns._client import cancel as cancel
     from .storage.turns._client import follow as follow
+    from .storage.turns._client import turn_state as turn_state
+    from .storage.turns._model import TurnState as TurnState
     from .storage.turns._resumable_reply import read_on as read_on
 else:
     _import = lazy_exports(__name__, _EXPORTS)

@@ -10,8 +10,8 @@ An approval is identified by a name such as ``"payments"``. `two_of` combines se
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from dataclasses import dataclass, field
+from typing import Any, Protocol, Self, runtime_checkable
 
 from . import _upward as upward
 from .errors import AgentBusError, DefinitionError, said
@@ -71,6 +71,7 @@ class Question:
         origin: The sender of the first message in the chain that caused the call, or empty if that is unknown. The
             caller claims this value, and it is not verified.
         causes: The known ids of the messages in that chain, oldest first.
+        on_id: The desk calls this function with the id under which people see the question, as soon as it has one.
     """
 
     approval: str
@@ -83,6 +84,26 @@ class Question:
     wait_s: float | None
     origin: str = ""
     causes: tuple[str, ...] = ()
+    on_id: Callable[[str], object] = field(default=str, compare=False, repr=False)
+
+
+class AwaitedApproval(str):
+    """The name of an approval that a person is asked for, together with the id of the question.
+
+    It is stored in a turn's journal as the name alone, which older releases can replay.
+    """
+
+    question_id: str
+
+    def __new__(cls, name: str, question_id: str = "") -> Self:
+        self = super().__new__(cls, name)
+        self.question_id = question_id
+        return self
+
+
+def question_of(approval: str) -> str:
+    """Return the question's id of an `AwaitedApproval`, or an empty string for a plain name."""
+    return approval.question_id if isinstance(approval, AwaitedApproval) else ""
 
 
 Settle = Callable[[AgentBusError | None], None]

@@ -25,6 +25,7 @@
     |   |   |-- EscrowRefused         the escrow ledger declined a transaction: `reason`
     |   |   `-- BudgetExceeded        a model call would exceed its budget
     |   |-- HandlerFailed           the handler raised an exception: `error_type`, `text`
+    |   |   `-- TurnCancelled         a durable turn was cancelled
     |   |-- SchemaMismatch          the receiver does not know the type, or cannot parse it
     |   |-- HopLimitExceeded        a chain of messages is too long
     |   |-- TooFewReplies           a gather got fewer than `at_least`: `replies`, `failures` retry
@@ -118,6 +119,7 @@ __all__ = [
     "StorageFull",
     "SubjectError",
     "TooFewReplies",
+    "TurnCancelled",
     "Unauthorized",
     "UnknownScheme",
 ]
@@ -390,6 +392,17 @@ class HandlerFailed(RequestFailed):
         kind = globals().get(error_type)  # an agentbus error that does not keep its type on the wire
         if isinstance(kind, type) and issubclass(kind, AgentBusError):
             self.retryable = kind.retryable
+
+
+class TurnCancelled(HandlerFailed):
+    """A durable turn was ended with `Node.cancel` or `Context.cancel`. Its `error_type` is ``"Cancelled"``.
+
+    Remedy:
+        Send a new request if the work is still needed. The cancelled turn may have done a part of it.
+    """
+
+    def __init__(self, text: str = "", *, error_type: str = "Cancelled") -> None:
+        super().__init__(text, error_type=error_type)
 
 
 class SchemaMismatch(RequestFailed):
@@ -711,6 +724,8 @@ So that older nodes understand them, they are sent as their base class in `TRAVE
 
 def revive(kind: str, text: str, error_type: str) -> AgentBusError:
     """Rebuild the error that another agent replied with. An unknown kind becomes `HandlerFailed`."""
+    if kind == TurnCancelled.__name__:
+        return TurnCancelled(text)
     known = TRAVELLING.get(kind, HandlerFailed)
     if known is HandlerFailed:
         return HandlerFailed(text, error_type=error_type or kind.replace("HandlerFailed", ""))

@@ -5,16 +5,17 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
+from copy import copy
 from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from .. import _upward as upward
 from ..bidding._contracts import ActiveContract, Contract
 from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
 from ..content._service import Content
-from ..messaging._inbound_message import Inbound
+from ..messaging._inbound_message import Inbound, is_traceparent
 from ..messaging._port import Port
 from ..messaging._serialization import Cause, Frame, sender_of, traceparent
 from ..observability._counters import ActivityTracker, NodeStatistics
@@ -58,7 +59,7 @@ class Context(Speaker):
     deadline.
     """
 
-    __slots__ = ("_attempt", "_host", "_inbound", "_index")
+    __slots__ = ("_attempt", "_host", "_inbound", "_index", "_trace")
 
     def __init__(
         self,
@@ -71,6 +72,7 @@ class Context(Speaker):
         self._inbound = inbound
         self._index = index
         self._attempt = attempt
+        self._trace = ""
 
     def __repr__(self) -> str:
         return f"<Context of {self.me}, message {self.message_id or 'none'}>"
@@ -150,11 +152,12 @@ class Context(Speaker):
         """The W3C traceparent of the message.
 
         If the message carried none, it is derived from the ids of this message and the first message of its chain. It
-        is empty outside a message, and for live messages from plain NATS clients that sent none.
+        is empty outside a message, and for live messages from plain NATS clients that sent none. `with_trace` replaces
+        it.
         """
         inbound = self._inbound
-        if inbound is None:
-            return ""
+        if inbound is None or self._trace:
+            return self._trace
         caused = inbound.caused(self._index)
         return caused.trace or traceparent(caused.first, caused.message)
 
@@ -358,6 +361,33 @@ class Context(Speaker):
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
+    def with_trace(self, traceparent: str) -> Self:
+        """Returns a copy of this context whose messages continue another trace or span.
+
+        Args:
+            traceparent: a W3C traceparent. An empty or invalid value is ignored, as the standard requires.
+        """
+        if not is_traceparent(traceparent):
+            return self
+        traced = copy(self)
+        traced._trace = traceparent
+        return traced
+
+    def speaking_as(self, name: str) -> Context:
+        """Returns a context that sends under another name, for example for the client of a gateway.
+
+        Each of its messages starts a chain, so receivers see the name as `sender` and `origin`. No agent of that name
+        is hosted, and only replies reach it. Keep the context for further messages.
+
+        Raises:
+            SubjectError: the name is invalid.
+            Unauthorized: the node has an identity that does not include the name.
+        """
+        port = self._host.port.named(name)
+        if port.bus.guard is not None:
+            port.bus.guard.vouch(name)
+        return _RenamedContext(self._host, port)
+
     def _port(self) -> Port:
         return self._host.port
 
@@ -369,7 +399,10 @@ class Context(Speaker):
 
     def _cause(self) -> tuple[int, Cause | str]:
         inbound = self._inbound
-        return (0, "") if inbound is None else (inbound.frame.hops + 1, inbound.caused(self._index))
+        if inbound is None:
+            return 0, self._trace
+        cause = inbound.caused(self._index)
+        return inbound.frame.hops + 1, cause._replace(trace=self._trace) if self._trace else cause
 
     def _remaining_s(self) -> float | None:
         inbound = self._inbound
@@ -377,3 +410,20 @@ class Context(Speaker):
             return None
         deadline = inbound.frame.deadlines_ms[self._index]
         return inbound.received_s + deadline / 1000 - self.now() if deadline else None
+
+
+class _RenamedContext(Context):
+    """See `Context.speaking_as`."""
+
+    __slots__ = ("_own_port",)
+
+    def __init__(self, host: AgentView, port: Port) -> None:
+        super().__init__(host)
+        self._own_port = port
+
+    @property
+    def me(self) -> str:
+        return self._own_port.source
+
+    def _port(self) -> Port:
+        return self._own_port

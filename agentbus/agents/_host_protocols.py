@@ -41,11 +41,13 @@ class AgentView(Protocol):
 
     Attributes:
         name: the agent's name.
+        agent: its current instance.
         port: sends the agent's messages.
         workers: the worker of each behavior, by method name.
     """
 
     name: str
+    agent: Agent
     port: Port
     workers: dict[str, BehaviorWorker]
 

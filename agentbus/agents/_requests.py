@@ -12,16 +12,22 @@ from typing import Any, TypeVar, overload
 
 from google.protobuf.message import Message
 
+from .. import _upward as upward
 from .._subjects import check_subject
+from ..declared._codec import DescribeTypes, TypeDescriptions
 from ..errors import ConfigurationError
 from ..messaging._call_registry import Replies
+from ..messaging._port import Port
 from ..messaging._port_requests import PATIENT, QUEUE_S, TIMED
-from ..messaging._serialization import full_name
+from ..messaging._serialization import Cause, full_name
+from ..peers import PeerView
 from ._behavior_specs import Endpoint
 from ._call_validation import is_number, names_of, names_stream, pair_of, route_to
 from ._cross_thread_calls import in_loop, is_elsewhere
+from ._descriptions import AgentDescription, read_description
 from ._publishing import PublishMixin
 from ._sender_base import TIMEOUT_S, Sender, check_time_left, explain_deadline
+from ._streamed_replies import Answer
 from ._streaming_requests import StreamMixin
 
 Q = TypeVar("Q", bound=Message)
@@ -207,3 +213,80 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
     """
 
     __slots__ = ()
+
+    async def describe(self, name: str, *, timeout_s: float | None = None) -> AgentDescription:
+        """Asks a running agent for its behaviors, with their docstrings and message types.
+
+        Args:
+            name: the agent's name.
+            timeout_s: as for `request`.
+
+        Raises:
+            NoResponders: no agent has that name.
+            SchemaMismatch: the agent runs an older release of agentbus.
+            AgentBusError: the other errors of `request`.
+        """
+        reply = await self.request(DescribeTypes(agent=True), TypeDescriptions, to=name, timeout_s=timeout_s)
+        return read_description(name, reply)
+
+    def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
+        """Reads the reply of a durable turn, starting at any chunk.
+
+        Use it as ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the
+        block does not end the turn.
+
+        Args:
+            turn: the id of the answer.
+            reply: the type of the chunks.
+            after: the number of chunks to skip.
+
+        Raises:
+            TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
+        """
+        return upward.follow(self._port(), turn, reply, after)
+
+    async def cancel(self, turn: str) -> None:
+        """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
+
+        Args:
+            turn: the id of the answer.
+
+        Raises:
+            TurnNotFound: the turn has not started, or ended more than an hour ago.
+            NoResponders: no node hosts its agent now.
+        """
+        await upward.cancel(self, self._port(), turn)
+
+    async def turn_state(self, turn: str, reply: type[R]) -> upward.TurnState[R]:
+        """Returns the status of a durable turn and its chunks so far, without waiting for the turn.
+
+        Args:
+            turn: the id of the answer.
+            reply: the type of the chunks.
+
+        Raises:
+            TurnNotFound: the turn was not requested, or ended more than an hour ago.
+        """
+        return await upward.turn_state(self._port(), turn, reply)
+
+
+class TracedSender(Speaker):
+    """Sends the messages of a node with a traceparent. See `Node.with_trace`."""
+
+    __slots__ = ("_node", "_trace")
+
+    def __init__(self, node: Speaker, traceparent: str) -> None:
+        self._node = node
+        self._trace = traceparent
+
+    def _port(self) -> Port:
+        return self._node._port()
+
+    def _peers(self) -> PeerView:
+        return self._node._peers()
+
+    def _logger(self) -> upward.FilteringBoundLogger:
+        return self._node._logger()
+
+    def _cause(self) -> tuple[int, Cause | str]:
+        return 0, self._trace

@@ -21,7 +21,7 @@ from ..messaging._budget_references import PaymentFactory
 from ..messaging._port import Port
 from ..messaging._port_base import LaneKey
 from ..messaging._port_requests import QUEUE_S
-from ..messaging._serialization import NO_CAUSE, Cause
+from ..messaging._serialization import Cause
 from ..peers import PeerView
 from ._call_validation import USUAL_S, check_timeout
 
@@ -89,7 +89,7 @@ class Sender(ABC):
         hops, cause = self._cause()
         if not budget:
             return hops, cause
-        led = cause if isinstance(cause, Cause) else NO_CAUSE
+        led = cause if isinstance(cause, Cause) else Cause(trace=cause)
         port = self._port()
         payment = port.bus.shared(PaymentFactory).made(port.source, check_name(budget, "budget"), led.message)
         return hops, led._replace(budget=payment)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, Self, Type
 
 from google.protobuf.message import Message
 
+from ..approvals import AwaitedApproval
 from ..bidding._contracts import Deal
 from ..errors import AgentBusError, Closed, DefinitionError, SchemaMismatch
 from ..messaging._large_receive import read_large
@@ -144,7 +145,7 @@ class _ReplyStream(Generic[R]):
             return flow, _LargeChunk(flow, payload)
         on_wait = self._calls[0].on_wait
         if on_wait is not None and isinstance(name := getattr(part, "waits_for", None), str):
-            on_wait(self._call_of(flow), name, True)
+            on_wait(self._call_of(flow), AwaitedApproval(name, str(getattr(part, "question_id", ""))), True)
         return flow, part
 
     async def _taken(self) -> tuple[ResponderStream | None, R | AgentBusError | None]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from weakref import ref
 
+from ..approvals import question_of
 from ..errors import AgentBusError, AnswerCutOff, AnswerFiltered, ModelFailed
 from ..storage.turns import step_in_pieces
 from ._chat_values import AnswerPiece, Call, Extra, Provider, Said, Usage, shared
@@ -221,7 +222,7 @@ class ToolLoop:
                 if not isinstance(piece, str):
                     results = piece
                 elif piece:  # an empty piece means that another process started these calls and died
-                    yield Part(waits_for=piece)
+                    yield Part(waits_for=piece, question_id=question_of(piece))
         self._calling = None
         await memory.add(*_results(current.calls, results))
 

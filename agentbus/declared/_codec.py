@@ -9,9 +9,9 @@ from google.protobuf import descriptor_pool
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Message
 
-from ..wire.v1.types_pb2 import DescribeTypes, TypeDescriptions
+from ..wire.v1.types_pb2 import DescribedAgent, DescribeTypes, TypeDescriptions
 
-__all__ = ["DESCRIBE", "DescribeTypes", "TypeDescriptions", "described", "files_of"]
+__all__ = ["DESCRIBE", "DescribeTypes", "DescribedAgent", "TypeDescriptions", "described", "files_of"]
 
 DESCRIBE: str = DescribeTypes.DESCRIPTOR.full_name
 

@@ -66,6 +66,12 @@ V = TypeVar("V")
 _TRACE = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 """A W3C traceparent: version, trace, parent, flags."""
 
+
+def is_traceparent(text: str) -> bool:
+    """Return whether the text is a W3C traceparent."""
+    return _TRACE.fullmatch(text) is not None
+
+
 Foreign = Literal["", "protobuf", "json"]
 
 

@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from .. import _upward as upward
+from ..approvals import AwaitedApproval
 from ..errors import (
     AgentBusError,
     Busy,
@@ -29,6 +30,7 @@ from ..errors import (
     NotConnected,
     SchemaMismatch,
     StorageFailed,
+    TurnCancelled,
 )
 from ._deadline_queue import Bucket, DeadlineQueue
 from ._serialization import FAILURE_TYPE, Signs, as_error
@@ -251,7 +253,7 @@ class RequestCall:
         if note.HasField("turn") and responder.resumed is None:
             responder.turn = note.turn if note.turn.id else None
         elif note.HasField("waits_for") and self.on_wait is not None:
-            self.on_wait(self, note.waits_for, False)
+            self.on_wait(self, AwaitedApproval(note.waits_for, note.question_id), False)
 
     def lost(self, responder: Responder, why: str) -> None:
         """Handle the loss of a responder."""
@@ -302,7 +304,7 @@ def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> boo
 
 def _is_interruption(error: AgentBusError) -> bool:
     if isinstance(error, HandlerFailed):
-        return error.error_type == "Cancelled"
+        return error.error_type == "Cancelled" and not isinstance(error, TurnCancelled)
     return isinstance(error, DeadlineExceeded | Busy | NotConnected | StorageFailed)
 
 

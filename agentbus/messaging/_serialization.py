@@ -14,7 +14,17 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from ..errors import FINER, TRAVELLING, AgentBusError, DefinitionError, HandlerFailed, SchemaMismatch, revive, said
+from ..errors import (
+    FINER,
+    TRAVELLING,
+    AgentBusError,
+    DefinitionError,
+    HandlerFailed,
+    SchemaMismatch,
+    TurnCancelled,
+    revive,
+    said,
+)
 from ..wire.v1.durable_pb2 import ReturnedEvent
 from ..wire.v1.failure_pb2 import AgentFailed, Failure
 from ..wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs
@@ -126,7 +136,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
     """
     limit = max(1, min(2000, room // 8))  # characters; one is four bytes at most, in UTF-8
     if isinstance(error, HandlerFailed):
-        kind, name, text = "HandlerFailed", error.error_type, error.text
+        kind = "TurnCancelled" if isinstance(error, TurnCancelled) else "HandlerFailed"
+        name, text = error.error_type, error.text
     else:
         kind = _nearest(error, TRAVELLING, "HandlerFailed")
         name, text = _nearest(error, FINER, type(error).__name__), said(error)

@@ -10,6 +10,8 @@ Invariant: every held request is answered, unless its requester has stopped wait
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
 
 from google.protobuf.message import Message
 
@@ -97,8 +99,11 @@ class ApprovalWorker(RequestWorker):
                 raise Busy(f"{self._name}: this node has no agent that can ask for approval {question.approval!r}")
             self._held.add(held)
             self._note("approval asked", held, ())
-            send_note(self.port, inbound, 0, Signs.Note(waits_for=question.approval))
+            note = Signs.Note(waits_for=question.approval)
+            question = replace(question, on_id=partial(setattr, note, "question_id"))
             held.withdraw = desk.ask_approval(question, self._settler(held))
+            if held in self._held:  # the desk has not answered at once
+                send_note(self.port, inbound, 0, note)
         except AgentBusError as error:
             self._held.discard(held)
             self._refuse(inbound, error)

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from .._subjects import placed
 from ..agents._behavior_specs import OnSpec, PolicySpec
+from ..agents._descriptions import write_description
 from ..agents._host_protocols import AgentView, NodeView
 from ..bidding._codec import CALL, REJECTION
 from ..declared._codec import DescribeTypes, described
@@ -281,7 +282,10 @@ class Dispatcher:
             except (DecodeError, SchemaMismatch) as error:
                 answer(self._host, inbound, index, SchemaMismatch(f"not a {DESCRIBE}: {error}"))
             else:
-                answer(self._host, inbound, index, described(asked.types, own))
+                reply = described(asked.types, own)
+                if asked.agent:
+                    reply.agent.CopyFrom(write_description(self._host.agent))
+                answer(self._host, inbound, index, reply)
 
     def _decided(self, inbound: Inbound) -> None:
         """Passes awards and cancellations to the bidder that knows the call. Unknown awards are refused."""

@@ -18,9 +18,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Self, TypeVar
-
-from google.protobuf.message import Message
+from typing import Self
 
 from .. import _upward as upward
 from .._subjects import Subjects, check_name
@@ -29,8 +27,7 @@ from ..agents._agent import Agent, in_kebab_case
 from ..agents._behavior_specs import wrappers
 from ..agents._cross_thread_calls import OtherLoop, in_loop, is_elsewhere
 from ..agents._middleware import Middleware
-from ..agents._requests import Speaker
-from ..agents._streamed_replies import Answer
+from ..agents._requests import Speaker, TracedSender
 from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..bidding._job_records import JobRecords
@@ -39,6 +36,7 @@ from ..errors import AgentNotFound, AgentStopped, ConfigurationError
 from ..limits import Limits, Watcher
 from ..messaging._bus import MAX_HOPS
 from ..messaging._dead_letters import DeadLetters
+from ..messaging._inbound_message import is_traceparent
 from ..messaging._port import Port
 from ..messaging._serialization import EPOCH_CHANCE_BITS
 from ..observability._counters import ActivityTracker, AgentStatistics, NodeStatistics
@@ -55,8 +53,6 @@ from ._node_connection import NodeConnection
 from ._node_state import NodeState, nodes
 
 __all__ = ["DRAIN_S", "EVENTS_S", "Node"]
-
-R = TypeVar("R", bound=Message)
 
 DRAIN_S = 5.0
 """The default time in seconds that handlers may continue after a node has been asked to stop."""
@@ -367,33 +363,13 @@ class Node(Speaker):
         """
         return DeadLetters(self._port(), self.streams)
 
-    def follow(self, turn: str, reply: type[R], *, after: int = 0) -> Answer[R]:
-        """Reads the reply of a durable turn, starting at any chunk.
-
-        Use it as ``async with node.follow(answer.id, Part) as answer: async for part in answer: ...``. Leaving the
-        block does not end the turn.
+    def with_trace(self, traceparent: str) -> Speaker:
+        """Returns a sender whose messages continue a trace, as in ``node.with_trace(header).request(...)``.
 
         Args:
-            turn: the id of the answer.
-            reply: the type of the chunks.
-            after: the number of chunks to skip.
-
-        Raises:
-            TurnNotFound: the turn has not started, or ended more than an hour ago. It is raised while reading.
+            traceparent: a W3C traceparent. An empty or invalid value is ignored, as the standard requires.
         """
-        return upward.follow(self._port(), turn, reply, after)
-
-    async def cancel(self, turn: str) -> None:
-        """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
-
-        Args:
-            turn: the id of the answer.
-
-        Raises:
-            TurnNotFound: the turn has not started, or ended more than an hour ago.
-            NoResponders: no node hosts its agent now.
-        """
-        await upward.cancel(self, self._port(), turn)
+        return TracedSender(self, traceparent) if is_traceparent(traceparent) else self
 
     @property
     def content(self) -> Content:

@@ -1,4 +1,4 @@
-"""Find the endpoint for a request through discovery, and load its message types."""
+"""Find the endpoint for a request from the agent's description or through discovery, and load its message types."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from agentbus._subjects import Subjects, check_name, check_subject
-from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, meant
+from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, RequestFailed, Unauthorized, meant
+from agentbus.messaging._serialization import full_name as name_of
 from agentbus.runtime._node import Node
 
 from .._connection import CommandConnection, own_name
@@ -41,10 +42,8 @@ async def find_endpoint(
     subject = f"$SRV.INFO.{check_name(agent, 'agent')}" if agent else "$SRV.INFO"
     there = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
     endpoints = [endpoint for service in there for endpoint in service.endpoints]
-    by_type = only(kind, [endpoint.request for endpoint in endpoints if endpoint.request])
-    for endpoint in endpoints:
-        if endpoint.request == by_type if by_type else endpoint.name == kind:
-            return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
+    if (endpoint := _choose(endpoints, kind)) is not None:
+        return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
     full_name = known.named(kind) or (kind if "." in kind else "")
     if untold and full_name and not there:  # An identity that may not use $SRV may still call the agent.
         subjects = Subjects(realm)
@@ -52,10 +51,46 @@ async def find_endpoint(
         return ServiceEndpoint(name=kind, subject=check_subject(where), request=full_name)
     if not there:
         raise NoResponders(await _absent(link, realm, agent))
+    raise _not_handled(endpoints, realm, agent, kind)
+
+
+def _choose(endpoints: list[ServiceEndpoint], kind: str) -> ServiceEndpoint | None:
+    by_type = only(kind, [endpoint.request for endpoint in endpoints if endpoint.request])
+    return next((each for each in endpoints if (each.request == by_type if by_type else each.name == kind)), None)
+
+
+def _not_handled(endpoints: list[ServiceEndpoint], realm: str, agent: str, kind: str) -> AgentNotFound:
     answers = ", ".join(sorted({endpoint.request or endpoint.name for endpoint in endpoints})) or "nothing"
     who = f"agent {agent!r} answers" if agent else f"the agents of realm {realm!r} answer"
     known_by = {name for endpoint in endpoints for name in (endpoint.name, endpoint.request.rpartition(".")[2])}
-    raise AgentNotFound(f"no type {kind!r}: {who} {answers}{meant(kind, known_by)}")
+    return AgentNotFound(f"no type {kind!r}: {who} {answers}{meant(kind, known_by)}")
+
+
+async def _described(node: Node, known: KnownTypes, realm: str, agent: str, kind: str) -> ServiceEndpoint | None:
+    """Find the endpoint with `Node.describe`, and add the agent's types to `known`.
+
+    Return None if the agent gives no description. It may be absent, run an older release or use another framework.
+    """
+    try:
+        description = await node.describe(check_name(agent, "agent"), timeout_s=DISCOVERY_S)
+    except (RequestFailed, Unauthorized):
+        return None
+    endpoints = [
+        ServiceEndpoint(
+            name=behavior.name,
+            subject=Subjects(realm).agent(agent, name_of(behavior.request)),
+            request=name_of(behavior.request),
+            reply=name_of(behavior.reply),
+            service=agent,
+            frames=True,
+        )
+        for behavior in (*description.behaviors, *description.inner)
+    ]
+    endpoint = _choose(endpoints, kind)
+    if endpoint is None:
+        raise _not_handled(endpoints[: len(description.behaviors)], realm, agent, kind)
+    known.add_set(description.files.SerializeToString(), f"what agent {agent!r} describes")
+    return endpoint
 
 
 def _of_realm(services: list[Service], realm: str) -> list[Service]:
@@ -94,6 +129,9 @@ async def endpoint_of(
     Raises:
         The errors of `find_endpoint`. With an identity, also `UsageError` or `AgentNotFound` for an unknown type.
     """
+    if agent and (endpoint := await _described(node, known, arguments.realm, agent, kind)) is not None:
+        check(endpoint.request)
+        return endpoint
     if arguments.identity is not None:
         return await _signed(node, arguments, known, agent, kind, check)
     link = link_of(node, arguments)

@@ -7,11 +7,12 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mappi
 from contextlib import ExitStack
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, replace
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
 from ...agents._context import Context
-from ...approvals import ApprovalDesk, KeepingDesk, Question, asks_for
+from ...approvals import ApprovalDesk, AwaitedApproval, KeepingDesk, Question, asks_for
 from ...errors import AgentBusError, ConfigurationError, PayloadTooLarge
 from ...messaging._serialization import full_name
 from ...storage.turns._context import TurnContext
@@ -104,9 +105,11 @@ async def wait_for(approval: ApprovalRule, tool: str, arguments: Mapping[str, An
     if not asks_for(approval.when, SimpleNamespace(**arguments), ctx.log.bind(tool=tool)):
         return
     turn = TURN.get() or CallingTurn("", str)
+    awaited = AwaitedApproval(approval.name)
     question = _question(approval.name, tool, _shown(ctx.origin, arguments), ctx)
+    question = replace(question, on_id=partial(setattr, awaited, "question_id"))
     desk = desk_for(approval, tool, ctx)
-    wait = waiting(approval.name, ctx)
+    wait = waiting(awaited, ctx)
     with ExitStack() as stack:
         if isinstance(desk, KeepingDesk) and (turn.session or _lasts(ctx)):
             call = (ctx.me, tool, approval.name, turn.session or ctx.message_id, question.payload)

@@ -10,7 +10,7 @@ from typing import Any, cast
 from ...wire.v1.tools_pb2 import CallTool, FindTools, FoundTools, OfferedTool, ToolApproval, ToolResult
 from .._chat_values import ToolDefinition
 
-__all__ = ["CallTool", "FindTools", "FoundTools", "ToolApproval", "ToolResult", "decode", "encode"]
+__all__ = ["CallTool", "FindTools", "FoundTools", "OfferedTool", "ToolApproval", "ToolResult", "decode", "encode"]
 
 NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
 """The tool names that model servers accept."""

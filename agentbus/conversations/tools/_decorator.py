@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from types import FrameType
@@ -17,10 +17,12 @@ from ...agents._context import Context
 from ...agents._decorator_validation import check_approval
 from ...agents._decorators import rpc
 from ...agents._registration import BRINGS, NEEDS, Rpc
+from ...approvals import question_of
 from ...errors import DefinitionError, SchemaMismatch
 from ._approvals import ApprovalRule, together
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, encode
 from ._function_tool import FunctionTool
+from ._results import FailureText
 from ._tool_spec import MARK, TIMEOUT_S, ToolSpec, described, marked
 
 _WORD = re.compile(r"[^\W_]+")
@@ -138,10 +140,22 @@ async def call_tool(self: Agent, call: CallTool, ctx: Context) -> AsyncIterator[
     found = next((tool for tool in tools_of(self) if tool.offer.name == call.name), None)
     if found is None:
         raise SchemaMismatch(f"agent {ctx.me!r} has no tool {call.name!r}")
+    async with aclosing(replies_to(call, found.call_uncut(call.arguments, ctx), ctx)) as replies:
+        async for reply in replies:
+            yield reply
+
+
+async def replies_to(call: CallTool, work: Coroutine[Any, Any, str], ctx: Context) -> AsyncGenerator[ToolResult]:
+    """Run a tool for another agent. Yield each approval that it waits for, and then its result."""
     session = f"{ctx.sender}/{call.session}" if call.session else ""
-    async with aclosing(together(session, [found.call(call.arguments, ctx)])) as pieces:
+    async with aclosing(together(session, [work])) as pieces:
         async for piece in pieces:
-            yield ToolResult(waits_for=piece) if isinstance(piece, str) else ToolResult(text=piece[0])
+            if isinstance(piece, str):
+                yield ToolResult(waits_for=piece, question_id=question_of(piece))
+            else:  # no message can carry a lone surrogate
+                yield ToolResult(
+                    text=piece[0].encode("utf-8", "replace").decode(), failed=isinstance(piece[0], FailureText)
+                )
 
 
 def _longest_s(tool: ToolSpec) -> float:

@@ -18,7 +18,7 @@ from ...runtime._task_errors import let_go
 from .._chat_values import ToolDefinition
 from ._approvals import discreet, wait_for
 from ._argument_schema import WrongArguments
-from ._results import FailureText, has_secrets, placed, text_of, worded
+from ._results import FailureText, cut, has_secrets, placed, result_of, worded
 from ._tool_spec import ToolSpec, described, marked
 from ._waiting import ToolTimer
 
@@ -58,6 +58,11 @@ class FunctionTool:
 
     async def call(self, arguments: str, ctx: Context) -> str:
         """See `Tool.call`."""
+        result = await self.call_uncut(arguments, ctx)
+        return result if isinstance(result, FailureText) else cut(result)
+
+    async def call_uncut(self, arguments: str, ctx: Context) -> str:
+        """Like `call`, but return a result of any length. A failure is a `FailureText`."""
         told, secret = self.marked, has_secrets(self.offer)
         try:
             given = told.arguments.read(arguments)
@@ -76,7 +81,7 @@ class FunctionTool:
         begin = partial(self.function, **given)
         work = begin if _is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
-            return text_of(await within(told.timeout_s, work, ctx, told.offer.name))
+            return result_of(await within(told.timeout_s, work, ctx, told.offer.name))
         except ToolTimeout:
             text = f"{told.offer.name} gave no result within {told.timeout_s:g} s. It may have done its work in part."
             return FailureText(text)

@@ -68,8 +68,9 @@ class AgentTool:
 async def _result(call: CallTool, agent: str, ctx: Context) -> str:
     # The request's own deadline must leave time for people, also for those whom the tool reaches through other agents.
     async with ctx.stream(call, ToolResult, to=agent, timeout_s=LONGEST_S + WAY_S) as parts:
-        texts = [part.text async for part in parts]
-    return cut(texts[-1] if texts else "")
+        results = [part async for part in parts]
+    last = results[-1] if results else ToolResult()
+    return FailureText(cut(last.text)) if last.failed else cut(last.text)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,12 @@ def text_of(value: Any) -> str:
     Raises:
         ValueError: The value cannot be converted to JSON.
     """
-    return "Done." if value is None else cut(whole_text_of(value))
+    return cut(result_of(value))
+
+
+def result_of(value: Any) -> str:
+    """Like `text_of`, but without a limit."""
+    return "Done." if value is None else whole_text_of(value)
 
 
 def whole_text_of(value: Any) -> str:

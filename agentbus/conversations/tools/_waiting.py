@@ -17,6 +17,7 @@ from contextvars import ContextVar
 from typing import TypeAlias
 
 from ...agents._context import Context
+from ...approvals import AwaitedApproval, question_of
 from ...messaging._port_replies import send_note
 from ...messaging._request_call import ON_WAIT, RequestCall
 from ...messaging._serialization import Signs, clip
@@ -48,7 +49,8 @@ def _reported(approval: str, ctx: Context, listeners: tuple[Listener, ...]) -> G
 
 
 def _tell_requester(ctx: Context, approval: str) -> None:
-    send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(waits_for=approval))  # pyright: ignore[reportPrivateUsage]
+    note = Signs.Note(waits_for=approval, question_id=question_of(approval))
+    send_note(ctx._port(), ctx._inbound, ctx._index, note)  # pyright: ignore[reportPrivateUsage]
 
 
 class ToolTimer:
@@ -107,7 +109,9 @@ class _Requests:
             self._open[call] = _RemoteWait(self._listener)
             call.future.add_done_callback(lambda _: self._open.pop(call).end())
         if call in self._open:
-            self._open[call].update(clip(approval, 200), in_part=in_part)
+            self._open[call].update(
+                AwaitedApproval(clip(approval, 200), clip(question_of(approval), 200)), in_part=in_part
+            )
 
 
 class _RemoteWait:

@@ -138,6 +138,7 @@ class Approvals(Agent):
             if isinstance(effect, Decided):
                 self._end(effect, ctx)
         if id in self._settles:
+            question.on_id(id)
             ctx.log.info("approval needed", **{**facts(call), "id": id}, within_s=wait_s)
         return id
 

@@ -7,14 +7,25 @@ repeated.
 * `step_in_pieces` runs a step that streams its result.
 * `lasting_id` returns an id for a request that is answered only once, whichever process sends it.
 * `sub_turn` does the same for a request that is cancelled together with the turn that sent it.
-* `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
+* `TurnState` is the result of `Node.turn_state`.
+* `TurnCancelled`, `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
 See also `Node.follow`, `Node.cancel` and `Context.step`.
 """
 
 from __future__ import annotations
 
+from ...errors import TurnCancelled
 from ._context import lasting_id, step_in_pieces, sub_turn
-from ._model import TurnInterrupted, TurnLost, TurnNotFound
+from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
 
-__all__ = ["TurnInterrupted", "TurnLost", "TurnNotFound", "lasting_id", "step_in_pieces", "sub_turn"]
+__all__ = [
+    "TurnCancelled",
+    "TurnInterrupted",
+    "TurnLost",
+    "TurnNotFound",
+    "TurnState",
+    "lasting_id",
+    "step_in_pieces",
+    "sub_turn",
+]

@@ -1,21 +1,24 @@
-"""The entry points that `agentbus.agents` and `Node` use to declare, follow and cancel durable turns."""
+"""The entry points that `agentbus.agents` and `Node` use to declare, follow, inspect and cancel durable turns."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
 from ..._subjects import check_text
+from ...agents._cross_thread_calls import in_loop
 from ...agents._requests import Speaker
 from ...agents._streamed_replies import Answer
 from ...errors import SubjectError
 from ...messaging._port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
-from ._journal_reader import FollowedAnswer
+from ._journal_reader import FollowedAnswer, read_state
+from ._model import TurnState
 
-__all__ = ["DurableRpc", "cancel", "follow"]
+__all__ = ["DurableRpc", "cancel", "follow", "turn_state"]
 
 R = TypeVar("R", bound=Message)
 
@@ -28,6 +31,11 @@ def follow(port: Port, turn: str, kind: type[R], after: int) -> Answer[R]:
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     """See `Node.cancel`."""
     await _cancelling.cancel(speaker, port, _checked(turn))
+
+
+async def turn_state(port: Port, turn: str, kind: type[R]) -> TurnState[R]:
+    """See `Node.turn_state`."""
+    return await in_loop(port, partial(read_state, port, _checked(turn), kind))
 
 
 def _checked(turn: str) -> str:

@@ -93,6 +93,7 @@ class TurnContext(Context):
 
     def __init__(self, ctx: Context, asked: TurnAsked, journal: TurnJournal, course: ReplayState) -> None:
         super().__init__(ctx._host, ctx._inbound, ctx._index, ctx._attempt)  # pyright: ignore[reportPrivateUsage]
+        self._trace = ctx._trace  # pyright: ignore[reportPrivateUsage]
         self._asked = asked
         self._journal = journal
         self._course = course

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError, Message
 from ...agents._call_validation import is_number
 from ...agents._cross_thread_calls import in_loop
 from ...agents._streamed_replies import Answer
-from ...errors import Closed, ConfigurationError, SchemaMismatch
+from ...errors import Closed, ConfigurationError, SchemaMismatch, TurnCancelled
 from ...messaging._port import Port
 from ...messaging._serialization import full_name
 from .._bucket import Bucket
@@ -20,7 +20,7 @@ from ._codec import decode
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
 from ._machine import Entry, PartEntry, TurnEnded
-from ._model import SILENT_S, missing
+from ._model import SILENT_S, TurnState, missing
 
 R = TypeVar("R", bound=Message)
 
@@ -83,10 +83,7 @@ class JournalReader(Generic[R]):
             if entry.failure is not None:
                 raise entry.failure
             return None
-        try:
-            return self._kind.FromString(entry.payload)
-        except DecodeError as error:
-            raise SchemaMismatch(f"a part of the turn is not a {full_name(self._kind)}: {error}") from None
+        return _parse(self._kind, entry)
 
     async def entry(self) -> PartEntry | TurnEnded:
         """Like `next`, but returns the part without parsing it, and the turn's end instead of raising its error."""
@@ -122,6 +119,30 @@ class JournalReader(Generic[R]):
             raise missing(self._turn)
         self.values += 1
         self._entries.extend(decode(value.value, f"turn {self._turn}"))
+
+
+def _parse(kind: type[R], entry: PartEntry) -> R:
+    try:
+        return kind.FromString(entry.payload)
+    except DecodeError as error:
+        raise SchemaMismatch(f"a part of the turn is not a {full_name(kind)}: {error}") from None
+
+
+async def read_state(port: Port, turn: str, kind: type[R]) -> TurnState[R]:
+    """See `Node.turn_state`."""
+    bucket = await port.bus.shared(JournalStore).bucket()
+    values = await bucket.entries(f"{key_of('*', turn)}.*")
+    if not values or not values[0].key.endswith(".0"):
+        raise missing(turn)
+    agent = values[0].key.partition(".")[0]
+    own = (value for value in values if value.key.startswith(f"{agent}."))  # others may have got the same request
+    entries = [entry for value in own for entry in decode(value.value, f"turn {turn}")]
+    parts = tuple(_parse(kind, entry) for entry in entries if isinstance(entry, PartEntry))
+    end = next((entry for entry in entries if isinstance(entry, TurnEnded)), None)
+    if end is None:
+        return TurnState(agent=agent, status="running" if entries else "waiting", parts=parts)
+    status = "completed" if end.failure is None else "cancelled" if isinstance(end.failure, TurnCancelled) else "failed"
+    return TurnState(agent=agent, status=status, parts=parts, error=end.failure)
 
 
 class FollowedAnswer(Answer[R]):

@@ -1,11 +1,34 @@
-"""The errors of durable turns."""
+"""The errors and the state of durable turns."""
 
 from __future__ import annotations
 
-from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed
+from dataclasses import dataclass
+from typing import Generic, Literal, TypeVar
+
+from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, TurnCancelled
+
+R = TypeVar("R")
 
 SILENT_S = 10.0
 """Seconds without a heartbeat from a turn's process after which another process takes over."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TurnState(Generic[R]):
+    """A durable turn at one moment. See `Node.turn_state`.
+
+    Attributes:
+        agent: The agent that runs the turn.
+        status: ``waiting`` until a process starts the turn, and then ``running`` until it ends, even while no process
+            hosts the agent.
+        parts: The chunks so far. Pass their number to `Node.follow` as `after` to read the rest.
+        error: The error of a failed or cancelled turn, or else None.
+    """
+
+    agent: str
+    status: Literal["waiting", "running", "completed", "failed", "cancelled"]
+    parts: tuple[R, ...]
+    error: Exception | None = None
 
 
 class TurnLost(Conflict):
@@ -45,9 +68,9 @@ class TurnInterrupted(DeadlineExceeded):
         self.turn = turn
 
 
-def cancelled() -> HandlerFailed:
+def cancelled() -> TurnCancelled:
     """Return the error of a cancelled turn."""
-    return HandlerFailed("the turn was cancelled", error_type="Cancelled")
+    return TurnCancelled("the turn was cancelled")
 
 
 def died() -> HandlerFailed:

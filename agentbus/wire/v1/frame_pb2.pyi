@@ -104,14 +104,16 @@ class LastPart(_message.Message):
 class Signs(_message.Message):
     __slots__ = ("node", "waiting", "begun", "parts", "notes")
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for")
+        __slots__ = ("request", "turn", "waits_for", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+        QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
         waits_for: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ...) -> None: ...
+        question_id: str
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type")
         ID_FIELD_NUMBER: _ClassVar[int]

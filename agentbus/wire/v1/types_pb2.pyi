@@ -7,15 +7,50 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class DescribeTypes(_message.Message):
-    __slots__ = ("types",)
+    __slots__ = ("types", "agent")
     TYPES_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, types: _Optional[_Iterable[str]] = ...) -> None: ...
+    agent: bool
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., agent: bool = ...) -> None: ...
 
 class TypeDescriptions(_message.Message):
-    __slots__ = ("files", "unknown")
+    __slots__ = ("files", "unknown", "agent")
     FILES_FIELD_NUMBER: _ClassVar[int]
     UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
     files: _descriptor_pb2.FileDescriptorSet
     unknown: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, files: _Optional[_Union[_descriptor_pb2.FileDescriptorSet, _Mapping]] = ..., unknown: _Optional[_Iterable[str]] = ...) -> None: ...
+    agent: DescribedAgent
+    def __init__(self, files: _Optional[_Union[_descriptor_pb2.FileDescriptorSet, _Mapping]] = ..., unknown: _Optional[_Iterable[str]] = ..., agent: _Optional[_Union[DescribedAgent, _Mapping]] = ...) -> None: ...
+
+class DescribedAgent(_message.Message):
+    __slots__ = ("doc", "version", "behaviors")
+    class Behavior(_message.Message):
+        __slots__ = ("name", "doc", "request", "reply", "parts", "joins", "durable", "approval", "inner")
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        DOC_FIELD_NUMBER: _ClassVar[int]
+        REQUEST_FIELD_NUMBER: _ClassVar[int]
+        REPLY_FIELD_NUMBER: _ClassVar[int]
+        PARTS_FIELD_NUMBER: _ClassVar[int]
+        JOINS_FIELD_NUMBER: _ClassVar[int]
+        DURABLE_FIELD_NUMBER: _ClassVar[int]
+        APPROVAL_FIELD_NUMBER: _ClassVar[int]
+        INNER_FIELD_NUMBER: _ClassVar[int]
+        name: str
+        doc: str
+        request: str
+        reply: str
+        parts: bool
+        joins: bool
+        durable: bool
+        approval: str
+        inner: bool
+        def __init__(self, name: _Optional[str] = ..., doc: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., joins: bool = ..., durable: bool = ..., approval: _Optional[str] = ..., inner: bool = ...) -> None: ...
+    DOC_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    BEHAVIORS_FIELD_NUMBER: _ClassVar[int]
+    doc: str
+    version: str
+    behaviors: _containers.RepeatedCompositeFieldContainer[DescribedAgent.Behavior]
+    def __init__(self, doc: _Optional[str] = ..., version: _Optional[str] = ..., behaviors: _Optional[_Iterable[_Union[DescribedAgent.Behavior, _Mapping]]] = ...) -> None: ...
