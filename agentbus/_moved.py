@@ -39,11 +39,12 @@ aggregation: accounts=_mass_accounting bins=_quantile_sketch codec config ledger
 bidding: awards=_award_rules contracts deals=_contracts decisions=_decision_history delegating=_buyer job_records
     known_bidders=_job_records negotiation=_contract_net proposals=_codec
 blackboard: clock=_crdt codec config crdt machine model seat=_policy_access service watch=_policy_access
-cli: acts=_common_options arguments=_common_options census=_discovery decoding=_message_decoding failures=_error_output
-    imports=_user_imports joining=_connection link=_connection output program=_main requesting=_framed_request
-    screen=_output services=_discovery verifying=_frame_signatures wire_dump=_message_decoding
-cli>cli._types: addressing=_endpoint_lookup answering=_endpoint_lookup describing=_type_descriptions
-    json_example=_json_mapping known_types=_registry map_order=_json_mapping protoc
+cli: acts=_common_options arguments=_common_options census=_discovery failures=_error_output imports=_user_imports
+    joining=_connection link=_connection output program=_main requesting=_framed_request screen=_output
+    services=_discovery verifying=_frame_signatures
+cli>cli._types: addressing=_endpoint_lookup answering=_endpoint_lookup decoding=_message_decoding
+    describing=_type_descriptions json_example=_json_mapping known_types=_registry map_order=_json_mapping protoc
+    wire_dump=_message_decoding
 cli>cli.commands: agent_words=_run approve asking=_call audit budgets=_budget call content dead_letters=_dead detect
     detecting=_detect heal healing=_heal identity members membership=_members presence=_ps proto ps realm run
     secure=_server server sessions=_session tap tapping=_tap why
@@ -185,7 +186,7 @@ testing: cluster conformance conformance_ground=_conformance_fixtures conformanc
     isolation=_simulation members=_simulated_nodes process=_simulated_process realm_cluster simulation virtual_time
     waiting=_virtual_time
 transports: stored=_stream_specs stream_values=_stream_specs transport=_interface
-transports>transports.embedded: server_address=_guardian_launcher server_binary server_config=_config
+transports>transports.embedded: server_address=_guardian_launcher server_binary=_guardian_launcher server_config=_config
     server_foreground=_foreground_server server_lock=_file_lock server_start=_guardian_launcher
 transports>transports.memory: memory_broker=_broker memory_consumer=_consumer memory_exchange=_router
     memory_faults=_faulty_network memory_follower=_ordered_consumer memory_job=_consumer memory_link=_connection
@@ -196,7 +197,7 @@ transports>transports.nats: nats_consumer=_pull_consumer nats_denials=_permissio
     nats_inbox=_api_requests nats_interests=_subscriptions nats_jetstream=_jetstream nats_link=_connection
     nats_reading=_stream_messages nats_statistics=_statistics nats_storing=_stream_publisher nats_supervisor=_reconnect
     nats_wire=_protocol
-transports.embedded: address=_guardian_launcher binary=_server_binary config foreground=_foreground_server
+transports.embedded: address=_guardian_launcher binary=_guardian_launcher config foreground=_foreground_server
     guardian=_server_guardian lock=_file_lock server start=_guardian_launcher transport=_server websocket=_config
 transports.memory: broker consumer exchange=_router faults=_faulty_network follower=_ordered_consumer job=_consumer
     link=_connection network=_faulty_network routes=_subscription_trie storage=_stream_registry stream transport
@@ -228,8 +229,8 @@ cli._connection: Inbox=ResponseQueue Link=CommandConnection
 cli._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
 cli._frame_signatures: Onlooker=CapturedFrameVerifier Signature=SignatureStatus
 cli._framed_request: Asker=RequesterNode
-cli._message_decoding: Seen=DecodedMessage
 cli._output: Screen=LiveTable
+cli._types._message_decoding: Seen=DecodedMessage
 cli._types._type_descriptions: Learner=TypeResolver
 cli.commands._audit._chain_search: Sought=MessageIdFilter
 cli.commands._audit._verification: Shown=VerifiedRecords

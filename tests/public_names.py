@@ -14,7 +14,7 @@ def public_modules():
     for file in sorted(PACKAGE.rglob("*.py")):
         parts = file.relative_to(PACKAGE).with_suffix("").parts
         parts = parts[:-1] if parts[-1] == "__init__" else parts
-        if not any(part.startswith("_") or part in ("wire", "project") for part in parts):
+        if not any(part.startswith("_") or part in ("wire", "v1", "project") for part in parts):
             yield importlib.import_module(".".join(("agentbus", *parts)))
 
 

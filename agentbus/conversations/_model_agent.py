@@ -123,7 +123,7 @@ class Model(models.Model, HostedModel):
             ModelFailed: There is no complete answer. The session remains usable.
             BudgetExceeded: A call could cost more than is left.
             SchemaMismatch, PayloadTooLarge, Unauthorized: An attachment is not an image, is too large, or names content
-            that its sender may not read.
+                that its sender may not read.
             SessionFull, SessionLost, StorageFailed: See `Session.add`.
         """
         return self._turn(session, settings).talk(text, tools, instructions, list(attachments))

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.cli._message_decoding import MAX_FIELDS, fields_of
+from agentbus.cli._types._message_decoding import MAX_FIELDS, fields_of
 from examples.climate.v1.climate_pb2 import Reading
 
 

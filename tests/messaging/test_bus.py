@@ -410,7 +410,13 @@ async def test_bytes_that_are_no_frame_are_counted_and_told() -> None:
         assert heard == []
         assert b.bus.counters.malformed == len(bad)
         texts = " ".join(str(error) for _, error in b.malformed)
-        for part in ("version none", "version 09", "can't be parsed", "no identity to verify", "columns differ in length"):
+        for part in (
+            "version none",
+            "version 09",
+            "can't be parsed",
+            "no identity to verify",
+            "columns differ in length",
+        ):
             assert part in texts
 
 
@@ -434,7 +440,9 @@ async def test_a_frame_of_another_type_than_its_subject_says_is_malformed() -> N
         await a.transport.flush()
         await until(lambda: b.malformed)
         assert heard == []
-        assert "a examples.climate.v1.Alarm arrived on a subject for examples.climate.v1.Reading" in str(b.malformed[0][1])
+        assert "a examples.climate.v1.Alarm arrived on a subject for examples.climate.v1.Reading" in str(
+            b.malformed[0][1]
+        )
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from agentbus.runtime._node import Node
 
 from .._connection import CommandConnection, linked
 from .._discovery import Census, Service, read_services
-from .._message_decoding import DecodedMessage
+from ._message_decoding import DecodedMessage
 from ._registry import KnownTypes
 
 ANSWER_S = 1.0

@@ -32,8 +32,8 @@ from .._discovery import ServiceEndpoint
 from .._error_output import UsageError
 from .._framed_request import RequesterNode, asker, parts_of
 from .._input import read_json_input
-from .._message_decoding import as_text
 from .._types._endpoint_lookup import endpoint_of, link_of
+from .._types._message_decoding import as_text
 from .._types._registry import KnownTypes, load_types
 
 TIMEOUT_S = 5.0

@@ -35,8 +35,8 @@ from .. import _output as output
 from .._common_options import add_link, add_types, count
 from .._connection import START_S, own_name
 from .._error_output import UsageError, printable
-from .._message_decoding import DecodedMessage, fields_of, open_body, type_in
 from .._types._endpoint_lookup import link_of
+from .._types._message_decoding import DecodedMessage, fields_of, open_body, type_in
 from .._types._registry import KnownTypes, load_types
 from .._types._type_descriptions import ANSWER_S, described_by, search_type
 

@@ -26,7 +26,7 @@ from .. import _output as output
 from .._common_options import add_link, add_types, count, seconds
 from .._connection import linked
 from .._error_output import printable
-from .._message_decoding import DecodedMessage, open_body
+from .._types._message_decoding import DecodedMessage, open_body
 from .._types._registry import KnownTypes, load_types
 from .._types._type_descriptions import TypeResolver
 

@@ -62,7 +62,7 @@ async def reserve(
         Unauthorized: The budget's owner has not signed the payment, or this node may not write the accounts of the
             model's own budget.
         StorageFailed, NotConnected: The storage or the owner's node did not respond, and not enough was reserved in
-        advance.
+            advance.
     """
     tills = await ctx._port().bus.shared(Tills).of(ctx, budget, session, turn)  # pyright: ignore[reportPrivateUsage]
     costs = [cost(till.terms.unit, most, price, till.place.name) for till in tills]

@@ -32,7 +32,7 @@ from ... import _output as output
 from ..._common_options import again
 from ..._connection import CommandConnection, linked
 from ..._error_output import UsageError
-from ..._message_decoding import DecodedMessage, fields_of
+from ..._types._message_decoding import DecodedMessage, fields_of
 from ..._types._registry import KnownTypes, load_types
 
 COLUMNS = ("ID", "APPROVAL", "CALL", "NODE", "ASKED BY", "LEFT", "REQUEST")

@@ -12,7 +12,7 @@ from agentbus.ledger import Kind, Record
 from agentbus.ledger._recording_rules import DECISION
 from agentbus.observability._terminal import json_text, printable
 
-from ..._message_decoding import as_text, fields_of
+from ..._types._message_decoding import as_text, fields_of
 from ..._types._registry import KnownTypes
 
 COLUMNS = ("INDEX", "TIME", "KIND", "FROM", "TO", "TYPE", "ID", "CAUSE", "CONTENT")

@@ -22,10 +22,10 @@ from agentbus.messaging._serialization import PLAIN, SEALED, Frame, LastPart, de
 from agentbus.observability._terminal import json_text, printable, printable_lines
 from agentbus.transports._interface import Headers
 
-from ._types._registry import KnownTypes
+from ._registry import KnownTypes
 
 if TYPE_CHECKING:
-    from ._frame_signatures import SignatureStatus
+    from .._frame_signatures import SignatureStatus
 
 
 Field = tuple[int, str, int | float | str]
