@@ -1,0 +1,119 @@
+"""Responses that wait for an agent: they stop when the client leaves, and they keep a silent stream open."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import aclosing, asynccontextmanager
+from typing import Any
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from .._web import error_response
+from ..errors import AgentBusError, said
+
+KEEPALIVE_S = 15.0
+"""Many clients and proxies give up after 60 s of silence."""
+_STREAM_HEADERS = [
+    (b"content-type", b"text/event-stream"),
+    (b"cache-control", b"no-store"),
+    (b"x-accel-buffering", b"no"),
+]
+
+
+def failure_response(error: AgentBusError) -> Response:
+    """OpenAI's clients repeat a request after any status from 500 up, unless ``x-should-retry`` forbids that."""
+    headers = {"x-should-retry": "true" if error.retryable else "false"}
+    return error_response(error.code, said(error), headers, type(error).__name__)
+
+
+def event(data: object) -> bytes:
+    return f"data: {json.dumps(data, ensure_ascii=False, separators=(',', ':'))}\n\n".encode()
+
+
+class Keepalive:
+    """While its block runs, calls `send` after each `KEEPALIVE_S` without a call of `touch`."""
+
+    def __init__(self, send: Callable[[], Awaitable[object]]) -> None:
+        self._send, self._now = send, asyncio.get_running_loop().time
+
+    def __enter__(self) -> Keepalive:
+        self.touch()
+        self._task = asyncio.create_task(self._run(), name="keepalive")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._task.cancel()
+
+    def touch(self) -> None:
+        self._due_at = self._now() + KEEPALIVE_S
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(self._due_at - self._now())
+            if self._now() >= self._due_at:
+                self.touch()
+                await self._send()
+
+
+@asynccontextmanager
+async def _until_disconnected(receive: Receive) -> AsyncGenerator[None, None]:
+    """Cancel the block quietly when the client disconnects. The request's body must have been read."""
+
+    async def watch() -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        limit.reschedule(0)
+
+    limit, watcher = asyncio.timeout(None), asyncio.create_task(watch(), name="disconnect")
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+    finally:
+        watcher.cancel()
+
+
+async def while_connected(request: Request, work: Coroutine[Any, Any, Response]) -> Response:
+    """Return the response of `work`, which is cancelled if the client leaves."""
+    async with _until_disconnected(request.receive):
+        return await work
+    return Response(status_code=499)
+
+
+class EventStream(Response):
+    """Server-sent events. The status is sent with the first event, so that an early error has its own status.
+
+    Args:
+        events: The encoded events. The generator is closed when the client leaves.
+        error_prefix: The lines before the data of the event that reports a later error.
+    """
+
+    def __init__(self, events: AsyncGenerator[bytes, None], error_prefix: bytes = b"") -> None:
+        super().__init__()
+        self._events, self._error_prefix = events, error_prefix
+        self._started = False
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def write(data: bytes, more: bool = True) -> None:
+            if not self._started:
+                self._started = True
+                await send({"type": "http.response.start", "status": 200, "headers": _STREAM_HEADERS})
+            await send({"type": "http.response.body", "body": data, "more_body": more})
+
+        async with _until_disconnected(receive), aclosing(self._events):
+            try:
+                with Keepalive(lambda: write(b": waiting\n\n")) as keepalive:
+                    async for data in self._events:
+                        keepalive.touch()
+                        await write(data)
+            except AgentBusError as error:
+                if not self._started:
+                    raise
+                await write(b"%sdata: %s\n\n" % (self._error_prefix, failure_response(error).body))
+            await write(b"", more=False)
