@@ -54,6 +54,7 @@ nav:
           - guides/lifecycle.md
           - guides/middleware.md
           - guides/testing.md
+          - guides/causes.md
           - guides/command-line.md
       - Language models:
           - guides/conversations.md
