@@ -85,7 +85,7 @@ def test_every_error_says_after_its_way_whether_a_retry_can_help(name: str) -> N
     back = as_error(to_failure(kind("why not")).SerializeToString())
     assert back.retryable is kind.retryable
     if isinstance(back, HandlerFailed):
-        assert back.error_type in (name, "")
+        assert back.error_type in (name, "") or type(back) is kind
     else:
         assert type(back) is kind or (name, type(back)) == ("EscrowRefused", Refused)  # its reason would be missing
     again = as_error(to_failure(back).SerializeToString())

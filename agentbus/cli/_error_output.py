@@ -13,7 +13,6 @@ class UsageError(ConfigurationError):
 
 
 EXTRAS = {
-    "aiohttp": "web",
     "cryptography": "security",
     "nacl": "security",
     "nkeys": "security",
@@ -22,6 +21,8 @@ EXTRAS = {
     "pydantic": "models",
     "pydantic_core": "models",
     "river": "detection",
+    "starlette": "web",
+    "uvicorn": "web",
 }
 """The optional packages, and the extra that installs each."""
 

@@ -60,9 +60,7 @@ async def learn_signed(node: Node, known: KnownTypes, agent: str) -> None:
     except SchemaMismatch:
         return
     except Unauthorized as error:
-        if "its role does not allow it" not in str(error):
-            raise
-        raise Unauthorized(f"{error}. Use an operator's identity") from None
+        raise Unauthorized(f"{error}. Use an operator's identity if this one's role may not ask agents") from None
     known.add_set(answer.files.SerializeToString(), f"what agent {agent!r} describes")
 
 

@@ -1,36 +1,28 @@
-"""The HTTP server of the gateway, with its connection limit and timeouts."""
+"""The HTTP server of the gateway."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import Self, TypeVar
 
-from ...errors import AgentBusError, ConfigurationError
+from ..._web import WebServer  # It comes first, because it names the missing extra.
+
+# isort: split
+
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.types import Receive, Scope, Send
+
+from ...errors import AgentBusError
 from ...observability._loggers import get_logger
 from ..store import BlockStore
 from ._path_resolution import PublicBlocks
 from ._request import GatewayRefusal, read_request
 from ._response import GatewayResponse, answer
-
-if TYPE_CHECKING:
-    from typing import Self
-
-
-try:
-    from aiohttp import web
-except ImportError:
-    raise ConfigurationError("the gateway needs aiohttp. Run: pip install 'agentbus-network[web]'") from None
-
-FULL = b"too many clients are connected. Try again in a few seconds\n"
-LEAVE_S = 1.0
-"""Seconds that a refused client has to read the error response."""
-
-Handle = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
-
 
 T = TypeVar("T")
 
@@ -38,9 +30,7 @@ PORT = 8080
 THREADS = 4
 """The number of threads that read blocks from disk."""
 PART = 1 << 16
-"""The number of bytes that a client must receive within `patience_s`."""
-GRACE_S = 0.5
-"""Seconds that responses may continue after `Gateway.stop`."""
+"""The number of bytes in one write."""
 METHODS = "GET, HEAD, OPTIONS"
 HEADERS = {
     "Access-Control-Allow-Origin": "*",
@@ -79,30 +69,25 @@ class Gateway:
     ) -> None:
         self.url = ""
         self._blocks = PublicBlocks(store, realm)
-        self._address = host, port
-        self._most = max_connections
-        self._patience_s = patience_s
+        self._server = WebServer(
+            self._handle,
+            name="the gateway",
+            host=host,
+            port=port,
+            max_connections=max_connections,
+            patience_s=patience_s,
+        )
         self._log = get_logger("agentbus", realm=realm)
 
     async def start(self) -> None:
         """Start listening. Raises `ConfigurationError` if the address is not available."""
-        host, port = self._address
-        self._connections = ConnectionLimiter(self._handle, most=self._most, patience_s=self._patience_s)
-        try:
-            self._server = await asyncio.get_running_loop().create_server(self._connections.accept, host, port)
-        except (OSError, OverflowError) as error:
-            raise ConfigurationError(
-                f"the gateway cannot listen on {host}:{port} ({error}). Choose another port or host"
-            ) from error
         self._threads = ThreadPoolExecutor(THREADS, "agentbus-gateway")
-        port = self._server.sockets[0].getsockname()[1]
-        self.url = f"http://{f'[{host}]' if ':' in host else host}:{port}"
+        await self._server.start()
+        self.url = self._server.url
 
     async def stop(self) -> None:
         """Ends all connections. The store may be closed afterwards."""
-        self._server.close()
-        await self._connections.close(GRACE_S)
-        await self._server.wait_closed()
+        await self._server.stop()
         await asyncio.to_thread(self._threads.shutdown)
 
     async def __aenter__(self) -> Self:
@@ -112,58 +97,72 @@ class Gateway:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
-    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        if request.transport is not None:
-            request.transport.set_write_buffer_limits(0)  # `write` then returns only after the data was sent.
+    async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope, receive)
         try:
-            return await self._answer(request)
+            response = await self._answer(request)
         except GatewayRefusal as declined:
-            if declined.status == 404 and "only-if-cached" in request.headers.get("Cache-Control", ""):
-                return web.Response(status=412, headers=HEADERS)
-            headers = HEADERS | {"Cache-Control": "no-store"} | ({"Allow": METHODS} if declined.status == 405 else {})
-            return web.Response(status=declined.status, text=f"{declined}\n", headers=headers)
+            response = _refusal(request, declined)
+        if isinstance(response, Response):
+            await response(scope, receive, send)
+            return
+        with closing(response):
+            await self._send(request, response, send)
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _answer(self, request: Request) -> Response | GatewayResponse:
         if request.method == "OPTIONS":
-            return web.Response(status=204, headers=HEADERS | PREFLIGHT)
+            return Response(status_code=204, headers=HEADERS | PREFLIGHT)
         if request.method not in {"GET", "HEAD"}:
             raise GatewayRefusal(
                 405, f"{request.method} is not allowed. Add content with `agentbus content add --public`"
             )
         if request.headers.get("Service-Worker") == "script":
             raise GatewayRefusal(400, "a service worker cannot be loaded from this gateway")
-        asked = read_request(request.raw_path, ",".join(request.headers.getall("Accept", [])))
+        asked = read_request(_target(request), ",".join(request.headers.getlist("Accept")))
         found = await self._in_thread(partial(answer, self._blocks, asked))
-        headers = HEADERS | found.headers | {"Etag": f'"{found.etag}"'}
-        if any(tag.value in {"*", found.etag} for tag in request.if_none_match or ()):
-            return web.Response(status=304, headers=headers)
-        response = web.StreamResponse(headers=headers)
-        response.content_length = found.size
-        await response.prepare(request)
-        if request.method == "GET":
-            with closing(found):
-                await self._send(request, response, found)
-        return response
+        cached = {tag.strip().removeprefix("W/") for tag in request.headers.get("If-None-Match", "").split(",")}
+        if cached & {"*", f'"{found.etag}"'}:
+            return Response(status_code=304, headers=_headers_of(found))
+        return found
 
-    async def _send(self, request: web.BaseRequest, response: web.StreamResponse, found: GatewayResponse) -> None:
+    async def _send(self, request: Request, found: GatewayResponse, send: Send) -> None:
         """Send a body as fast as the client reads. On an error, abort the connection so that the body cannot look
         complete.
         """
+        headers = _headers_of(found) | ({} if found.size is None else {"Content-Length": str(found.size)})
+        encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
+        await send({"type": "http.response.start", "status": 200, "headers": encoded})
         try:
-            while piece := await self._in_thread(partial(next, found.body, b"")):
+            while request.method == "GET" and (piece := await self._in_thread(partial(next, found.body, b""))):
                 for at in range(0, len(piece), PART):
-                    async with asyncio.timeout(self._patience_s):
-                        await response.write(piece[at : at + PART])
-            return
-        except (ConnectionError, TimeoutError):
-            pass  # The client has disconnected or stalled.
+                    await send({"type": "http.response.body", "body": piece[at : at + PART], "more_body": True})
+                if await request.is_disconnected():
+                    return
         except AgentBusError as error:
-            self._log.warning("a gateway response ended early", path=request.raw_path, error=str(error))
-        if request.transport is not None:
-            request.transport.abort()
+            self._log.warning("a gateway response ended early", path=_target(request), error=str(error))
+            request.state.abort()
+        else:
+            await send({"type": "http.response.body"})
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+
+def _target(request: Request) -> str:
+    """Return the path and query as the client wrote them."""
+    path, query = request.scope["raw_path"], request.scope["query_string"]
+    return (path + b"?" + query if query else path).decode(errors="surrogateescape")
+
+
+def _headers_of(found: GatewayResponse) -> dict[str, str]:
+    return HEADERS | found.headers | {"Etag": f'"{found.etag}"'}
+
+
+def _refusal(request: Request, declined: GatewayRefusal) -> Response:
+    if declined.status == 404 and "only-if-cached" in request.headers.get("Cache-Control", ""):
+        return Response(status_code=412, headers=HEADERS)
+    headers = HEADERS | {"Cache-Control": "no-store"} | ({"Allow": METHODS} if declined.status == 405 else {})
+    return PlainTextResponse(f"{declined}\n", declined.status, headers)
 
 
 async def serve(
@@ -179,57 +178,3 @@ async def serve(
         if started is not None:
             started(gateway.url)
         await asyncio.Event().wait()
-
-
-class ConnectionLimiter(web.Server):
-    """An HTTP server that answers connections above a limit with status 503.
-
-    Args:
-        handle: Handles a request.
-        most: The maximum number of open connections.
-        patience_s: The time limit for sending the head of a request, including the wait for its first byte.
-    """
-
-    def __init__(self, handle: Handle, *, most: int, patience_s: float) -> None:
-        super().__init__(handle, keepalive_timeout=patience_s, access_log=None)
-        self._most = most
-        self._open = 0
-        self._leaving: set[asyncio.Transport] = set()
-
-    def accept(self) -> asyncio.BaseProtocol:
-        """The protocol of a new connection."""
-        if self._open >= self._most:
-            return _OverloadProtocol(self._leaving)
-        self._open += 1
-        return self()
-
-    def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
-        self._open -= 1
-        super().connection_lost(handler, exc)
-
-    async def close(self, grace_s: float) -> None:
-        """Close all connections. Responses in progress get `grace_s` seconds to finish."""
-        transports = [*self._leaving, *(each.transport for each in self.connections)]
-        self.pre_shutdown()
-        await self.shutdown(grace_s)
-        for transport in filter(None, transports):
-            transport.abort()  # A connection whose client does not read would never close.
-
-
-class _OverloadProtocol(asyncio.Protocol):
-    """Sends status 503 and closes the connection."""
-
-    def __init__(self, leaving: set[asyncio.Transport]) -> None:
-        self._leaving = leaving
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport = cast("asyncio.Transport", transport)  # The transport of uvloop is not a subclass.
-        self._leaving.add(transport)
-        head = f"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: {len(FULL)}\r\n"
-        transport.write(f"{head}Content-Type: text/plain\r\nConnection: close\r\n\r\n".encode() + FULL)
-        transport.write_eof()  # Closing at once would discard the response if the client is still sending.
-        self._end = asyncio.get_running_loop().call_later(LEAVE_S, transport.abort)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._end.cancel()
-        self._leaving.discard(self._transport)

@@ -265,8 +265,9 @@ async def test_serve_runs_until_it_is_cancelled(client: Client) -> None:
         await serving
 
 
-def test_without_aiohttp_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "aiohttp", None)
+def test_without_uvicorn_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "uvicorn", None)
+    monkeypatch.delitem(sys.modules, "agentbus._web")
     monkeypatch.delitem(sys.modules, "agentbus.content.gateway._server")
     with pytest.raises(ConfigurationError, match=r"pip install 'agentbus-network\[web\]'"):
         import_module("agentbus.content.gateway._server")

@@ -72,11 +72,10 @@ async def test_the_variable_says_who_to_be(world: World, desk: str) -> None:
 @pytest.mark.parametrize(
     ("words", "status", "told"),
     [
-        (("greeter", "greet"), 2, "say --import MODULE, --descriptors FILE or --proto DIR"),  # which, anybody could say
         (("nobody", TYPE), 1, "error: NoResponders: no agent 'nobody' in realm 'plant': there is greeter"),
         (("greeter", "google.protobuf.Int64Value"), 1, "AgentNotFound: no type 'google.protobuf.Int64Value': agent"),
     ],
-    ids=["a behavior's name", "no such agent", "no such type"],
+    ids=["no such agent", "no such type"],
 )
 async def test_what_keeps_a_call_from_being_made_is_told_with_its_remedy(
     world: World, desk: str, words: tuple[str, ...], status: int, told: str
@@ -86,14 +85,15 @@ async def test_what_keeps_a_call_from_being_made_is_told_with_its_remedy(
     assert (ended.status, told in ended.err) == (status, True), ended.err
 
 
-async def test_what_an_agents_identity_may_not_ask_is_told(world: World, tmp_path: Path) -> None:
+async def test_an_agents_identity_may_call_by_a_behaviors_name_but_not_list(world: World, tmp_path: Path) -> None:
     hand = kept(world, tmp_path, "hand", "agent")
     async with world.node("hall", {"greeter": Greeter()}):
-        for words in (("call", *TYPES, "greeter", TYPE, '"x"'), ("ps",)):
-            ended = await agentbus(*words, "--identity", hand)
-            assert ended.status == 1
-            assert "Unauthorized: this identity may not send to '$SRV." in ended.err
-            assert "Use an operator's identity" in ended.err
+        called = await agentbus("call", "greeter", "greet", '"x"', "--identity", hand)
+        listed = await agentbus("ps", "--identity", hand)
+    assert (called.status, called.out) == (0, '"hello x"\n')
+    assert listed.status == 1
+    assert "Unauthorized: this identity may not send to '$SRV." in listed.err
+    assert "Use an operator's identity" in listed.err
 
 
 async def test_an_observer_is_told_which_role_may_ask(world: World, tmp_path: Path) -> None:
