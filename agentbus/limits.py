@@ -20,7 +20,7 @@ from typing import Protocol, runtime_checkable
 
 from .errors import ConfigurationError
 
-__all__ = ["Limits", "Rate", "Watcher"]
+__all__ = ["BROKEN", "FLOOD", "FORGED", "INVALID", "KEPT", "Limits", "Rate", "Watcher"]
 
 Principal = Hashable
 """Identifies a sender: its public key as bytes or, if frames are unsigned, its claimed name as a string."""

@@ -1,6 +1,6 @@
 """Shared state for a team: notes and counters (CRDTs) that are replicated to each node by gossip.
 
-* `Blackboard` is the agent. Host one on each node, under the team's name. See docs/guides/blackboard.md.
+* `Blackboard` is the agent. Host one on each node, under the team's name. See docs/guides/gossip.md.
 * `Seat` gives a policy access to the board while the policy shares its knowledge. `Watch` follows changes.
 * `Board`, `Note`, `Tally` and `Stamp` are the mergeable state (join-semilattices), and need no network.
 * `Gossip` is the state machine that decides which messages to send.

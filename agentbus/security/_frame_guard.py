@@ -13,7 +13,7 @@ Design decisions:
 * The guard numbers frames by sender and subject (see `_replay_protection`). The frame's own sequence number counts all
   subjects of a node, and a receiver subscribes to only some of them.
 
-docs/guides/signed-traffic.md has the rules for users.
+docs/guides/encryption.md has the rules for users.
 """
 
 from __future__ import annotations

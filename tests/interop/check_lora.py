@@ -13,7 +13,7 @@ from agentbus.learning.adapters import get_weights
 from bench.broker import nats_server
 from bench.traffic_meter import metered
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "learning-models.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "learning.md"
 ROUNDS = 5
 TRAINED = 37_634
 WORDS = {

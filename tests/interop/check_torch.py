@@ -32,7 +32,7 @@ from agentbus.learning.adapters import TorchLearner, get_weights, set_weights
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "learning-models.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "learning.md"
 DEVICES = ["cpu", *(["cuda"] if torch.cuda.is_available() else [])]
 
 

@@ -3,6 +3,7 @@
 * `EscrowLedger` is the agent that keeps the accounts, on any number of nodes. `EscrowConfig` has its settings.
 * `EscrowClient` opens accounts, pays and settles for an agent.
 * `Account`, `Held`, `HoldState`, `Receipt` and `Entry` are the values that the client returns.
+* `EscrowReply` is the protobuf message with which the ledger answers a call. The audit log records it.
 * `audit`, `Auditor` and `Audit` verify the accounts from the stream alone.
 * `LedgerMachine` is the pure state machine that makes the writer's decisions.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 from ._audit import Audit, Auditor, audit
 from ._client import EscrowClient
+from ._codec import EscrowReply
 from ._machine import LedgerMachine
 from ._model import (
     Account,
@@ -40,6 +42,7 @@ __all__ = [
     "EscrowClient",
     "EscrowConfig",
     "EscrowLedger",
+    "EscrowReply",
     "Held",
     "Hold",
     "HoldState",
