@@ -1,0 +1,72 @@
+"""Serve agents to the clients of MCP, A2A, OpenAI's chat API and plain HTTP, until SIGTERM or Ctrl-C.
+
+The paths are /mcp, /a2a/AGENT, /v1, /agents/AGENT/BEHAVIOR and /openapi.json. The agents run elsewhere, and may start
+later.
+
+With --new-client, add a client to the clients file, print its key once, and exit. The client may use the agents that
+you name, or all served agents if you name none.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import host, on_best_loop
+
+from .._common_options import add_link, port, tell
+from .._error_output import UsageError
+from .._output import line, note, record
+from ._run import LEVELS
+
+
+def configure(parser: ArgumentParser) -> None:
+    add = parser.add_argument
+    add("agents", nargs="*", metavar="AGENT", help="the names of the agents to serve")
+    add("--port", type=port, default=8000, help="the port to listen on, or 0 for any free port (default: 8000)")
+    add("--host", default="127.0.0.1", help="the address to listen on; others need --clients (default: 127.0.0.1)")
+    add("--clients", type=Path, metavar="FILE", help="the clients file; without it, no key is needed")
+    add("--new-client", metavar="NAME", help="add a client to the clients file, and print its key")
+    add("--public-url", metavar="URL", help="the address that clients use, if it is a proxy or another host name")
+    add("--tls-cert", metavar="FILE", help="serve HTTPS with this PEM certificate chain")
+    add("--tls-key", metavar="FILE", help="the private key of the certificate")
+    add("--name", default="gateway", help="the agent name of the gateway; replicas share it (default: gateway)")
+    add("--log-level", choices=LEVELS, default="warning", help="minimum log level (default: warning)")
+    add_link(parser)
+
+
+def execute(arguments: Namespace) -> int:
+    if arguments.new_client is not None:
+        _new_client(arguments)
+    elif arguments.agents:
+        logs.configure(arguments.log_level, json=arguments.json or None)
+        on_best_loop(_serve(arguments))
+    else:
+        raise UsageError("no agent was named. Name the agents to serve, as in: agentbus gateway assistant")
+    return 0
+
+
+def _new_client(arguments: Namespace) -> None:
+    if arguments.clients is None:
+        raise UsageError("--new-client needs the file to write to. Add --clients clients.toml")
+    from agentbus.gateways._clients_file import add_client
+
+    if arguments.new_client in (arguments.name, *arguments.agents):
+        raise UsageError(f"{arguments.new_client!r} is the name of an agent. Give the client another name")
+    key = add_client(arguments.clients, arguments.new_client, arguments.agents)
+    if arguments.json:
+        record({"client": arguments.new_client, "key": key})
+    else:
+        line(key)
+        note(f"this key is shown only once; {arguments.clients} stores its hash")
+
+
+async def _serve(arguments: Namespace) -> None:
+    from agentbus.gateways import Gateway
+
+    options = ("port", "host", "clients", "public_url", "tls_cert", "tls_key")
+    gateway = Gateway(arguments.agents, **{name: getattr(arguments, name) for name in options})
+    node = Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents={arguments.name: gateway})
+    await host(node, lambda: tell(arguments, {"url": gateway.url, "agents": arguments.agents}))

@@ -1,0 +1,36 @@
+"""Serve agents as an MCP server on standard input and output, for desktop programs.
+
+Each tool of the agents is an MCP tool, and an agent that holds conversations is the tool ask_AGENT. The agents run
+elsewhere, and may start later. Logs go to standard error. The command ends when its input ends.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, Namespace
+
+from agentbus.observability import _log_setup as logs
+from agentbus.runtime._node import Node
+from agentbus.runtime._run import host, on_best_loop
+
+from .._common_options import add_link
+from ._run import LEVELS
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("agents", nargs="+", metavar="AGENT", help="the names of the agents to serve")
+    parser.add_argument("--name", default="mcp", help="the sender's name that the agents see (default: mcp)")
+    parser.add_argument("--log-level", choices=LEVELS, default="warning", help="minimum log level (default: warning)")
+    add_link(parser)
+
+
+def execute(arguments: Namespace) -> int:
+    logs.configure(arguments.log_level, json=arguments.json or None)
+    on_best_loop(_serve(arguments))
+    return 0
+
+
+async def _serve(arguments: Namespace) -> None:
+    from agentbus.gateways._mcp_stdio import StdioGateway
+
+    agents = {arguments.name: StdioGateway(arguments.agents)}
+    await host(Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents))

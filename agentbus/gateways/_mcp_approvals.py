@@ -1,0 +1,85 @@
+"""Shows a waiting call to a client that has an approver's key, and signs the client's decision."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import DecodeError, Message
+
+from ..agents._context import Context
+from ..conversations.tools._codec import ToolApproval
+from ..errors import AgentBusError, ConfigurationError, DeadlineExceeded, revive
+from ..security import Identity, KeyPair
+from ..security.approvals import (
+    AnswerReply,
+    AnswerRequest,
+    WaitingCall,
+    WaitingReply,
+    WaitingRequest,
+    answer_to,
+    signed_answer,
+)
+
+TIMEOUT_S = 3.0
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovalPrompt:
+    """A waiting call, the reply of the node where it waits, and the text that the person sees."""
+
+    desk: WaitingReply
+    call: WaitingCall
+    text: str
+
+
+async def find_prompt(ctx: Context, question_id: str, client: str) -> ApprovalPrompt | None:
+    """Return None unless the call waits on behalf of this client, and all that would be signed can be shown."""
+    with suppress(AgentBusError, DecodeError):
+        async with ctx.stream_all(WaitingRequest(id=question_id), WaitingReply, timeout_s=TIMEOUT_S) as desks:
+            async for _, desk in desks:
+                for call in desk.calls:
+                    if (call.id, call.origin, call.payload_size) == (question_id, client, len(call.payload)):
+                        shown = json.dumps(await _arguments(ctx, call), ensure_ascii=False)
+                        text = f"{call.agent}.{call.behavior} needs the approval {call.approval!r} to run with {shown}"
+                        return ApprovalPrompt(desk, call, text)
+    return None
+
+
+async def _arguments(ctx: Context, call: WaitingCall) -> object:
+    if call.type == ToolApproval.DESCRIPTOR.full_name:
+        return dict(sorted(ToolApproval.FromString(call.payload).arguments.items()))
+    for behavior in (await ctx.describe(call.agent, timeout_s=TIMEOUT_S)).behaviors:
+        if behavior.request.DESCRIPTOR.full_name == call.type:
+            request: Message = behavior.request.FromString(call.payload)
+            request.DiscardUnknownFields()
+            if request.ByteSize() == len(call.payload):
+                return MessageToDict(request)
+    raise DecodeError(call.type)
+
+
+async def decide(ctx: Context, prompt: ApprovalPrompt, key_file: Path, *, approved: bool) -> None:
+    """Sign and send a decision. Raises `Refused` or `Unauthorized` if the decision does not count."""
+    pair, enrolment = KeyPair.load(key_file), b""
+    with suppress(ConfigurationError):  # A file with only a key has no enrolment.
+        enrolment = Identity.load(key_file).credentials.enrolment
+    answer = answer_to(
+        prompt.desk,
+        prompt.call,
+        approved=approved,
+        reason="decided in an MCP client",
+        at_us=int(ctx.clock() * 1e6),
+        payload_sha256=sha256(prompt.call.payload).digest(),
+    )
+    request = AnswerRequest(signed=signed_answer(answer, pair), key=pair.key, enrolment=enrolment)
+    async with ctx.stream_all(request, AnswerReply, timeout_s=TIMEOUT_S) as replies:
+        async for _, reply in replies:
+            if reply.here and reply.node == prompt.desk.node:
+                if reply.error:
+                    raise revive(reply.error, reply.text, "")
+                return
+    raise DeadlineExceeded(f"node {prompt.desk.node!r} has not confirmed the decision. Call the tool again")

@@ -1,0 +1,63 @@
+"""The agent behind `agentbus mcp`, which serves MCP on standard input and output."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing
+from typing import Any
+
+from mcp.server import NotificationOptions
+from mcp.server.stdio import stdio_server
+from mcp.server.subscriptions import InMemorySubscriptionBus, ListenHandler, ToolsListChanged
+from mcp_types import NotificationParams
+
+from ..agents._agent import Agent
+from ..agents._context import Context
+from ..agents._decorators import lifespan
+from ._catalog import Catalog
+from ._clients import Client
+from ._clients_file import ClientSettings
+from ._gateway import served_names
+from ._mcp_server import McpHandlers, McpRequest
+
+POLL_S = 2.0
+
+
+class StdioGateway(Agent):
+    """Serves agents to the MCP client that has started this process, and stops the node when its input ends."""
+
+    def __init__(self, agents: Sequence[str]) -> None:
+        self._agents = served_names(agents)
+        self._changes = InMemorySubscriptionBus()
+        self._session: Any = None
+
+    @lifespan
+    async def _serve(self, ctx: Context) -> None:
+        client = Client(ClientSettings(name=ctx.me), ctx, self._agents)
+        async with aclosing(Catalog(ctx)) as catalog, stdio_server() as (reader, writer):
+            handlers = McpHandlers(catalog, lambda: client, on_subscriptions_listen=ListenHandler(self._changes))
+            server = handlers.server
+            server.add_notification_handler("notifications/initialized", NotificationParams, self._initialized)
+            options = server.create_initialization_options(NotificationOptions(tools_changed=True))
+            announcing = asyncio.create_task(self._announce_changes(handlers, ctx), name=f"{ctx.me}: tools")
+            try:
+                await server.run(reader, writer, options)
+            finally:
+                announcing.cancel()
+
+    async def _initialized(self, request: McpRequest, params: object) -> None:
+        self._session = request.session  # Before 2026-07-28, a client is notified without subscribing.
+
+    async def _announce_changes(self, handlers: McpHandlers, ctx: Context) -> None:
+        """A desktop program lists the tools only once, and often starts before the agents."""
+        before = await handlers.running_tools()
+        if not before:
+            ctx.log.warning("none of these agents is running with tools or a conversation", agents=list(self._agents))
+        while True:
+            await asyncio.sleep(POLL_S)
+            if (tools := await handlers.running_tools()) != before:
+                before = tools
+                await self._changes.publish(ToolsListChanged())
+                if self._session is not None:
+                    await self._session.send_tool_list_changed()
