@@ -10,9 +10,13 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, TypeVar, cast
+
+from ..observability._counters import Backlog, ModelCounters, RunningTurn, ToolCounters
+
+V = TypeVar("V", ToolCounters, ModelCounters, Backlog, RunningTurn)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +49,7 @@ class Service:
         policies: the current bidding policy of each behavior that bids for jobs.
         handled, failed, dropped, queued, restarts: the counts since the service started.
         started: the start time, if it is known.
+        tools, models, durables, turns: see `AgentStatistics`.
     """
 
     id: str
@@ -65,6 +70,10 @@ class Service:
     queued: int = 0
     restarts: int = 0
     started: datetime | None = None
+    tools: Mapping[str, ToolCounters] = field(default_factory=dict[str, ToolCounters])
+    models: Mapping[str, ModelCounters] = field(default_factory=dict[str, ModelCounters])
+    durables: Mapping[str, Backlog] = field(default_factory=dict[str, Backlog])
+    turns: tuple[RunningTurn, ...] = ()
 
     def uptime_s(self, now: datetime) -> float | None:
         """Return the seconds since the service started. This compares the clocks of two machines."""
@@ -127,7 +136,25 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         queued=_number(data, "queued"),
         restarts=_number(data, "restarts"),
         started=_moment(_text(stats, "started")),
+        tools=_by_name(ToolCounters, _mapping(data, "tools")),
+        models=_by_name(ModelCounters, _mapping(data, "models")),
+        durables=_by_name(Backlog, _mapping(data, "durables")),
+        turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
     )
+
+
+def _by_name(kind: type[V], body: Mapping[str, Any]) -> dict[str, V]:
+    return {name: _value(kind, _mapping(body, name)) for name in body}
+
+
+def _value(kind: type[V], body: Mapping[str, Any]) -> V:
+    """Build a dataclass from the fields that have the type of their default."""
+    found: dict[str, Any] = {}
+    for each in fields(kind):
+        value = body.get(each.name)
+        if type(value) is type(each.default) and (not isinstance(value, float) or math.isfinite(value)):
+            found[each.name] = value
+    return kind(**found)
 
 
 def _endpoint(body: Mapping[str, Any], service: Mapping[str, Any], told: Mapping[str, Any]) -> ServiceEndpoint:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from ..agents._context import Context
 from ..bidding._job_records import JobRecords
 from ..messaging._serialization import Cause, Frame, clip
+from ..runtime._call_metering import call_elsewhere, model_call
 from ._chat_values import AnswerPiece, Provider, Said, ToolDefinition, Usage
 
 LONGEST = 100
@@ -61,4 +62,28 @@ class ActivityRecorder:
                 async for piece in pieces:
                     if isinstance(piece, Usage):
                         facts["tokens"] = f"{piece.asked} + {piece.answered}"
+                    yield piece
+
+
+@dataclass(frozen=True, slots=True)
+class MeteredProvider:
+    """A `Provider` that counts the calls of `model`. If the model is `shared`, its host counts them, and they are only
+    added to this turn."""
+
+    model: Provider
+    ctx: Context
+    name: str
+    price: tuple[float, float] | None
+    shared: bool = False
+
+    async def chat(
+        self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
+    ) -> AsyncGenerator[AnswerPiece | None, None]:
+        """See `Provider`."""
+        measure = call_elsewhere(self.ctx, "model", self.name, self.price) if self.shared else None
+        with measure or model_call(self.ctx, self.name, self.price) as call:
+            async with aclosing(self.model.chat(said, offers, longest)) as pieces:
+                async for piece in pieces:
+                    if isinstance(piece, Usage):
+                        call.used(piece.asked, piece.answered)
                     yield piece

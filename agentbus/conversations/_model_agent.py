@@ -18,7 +18,7 @@ from ..agents._decorators import on_start
 from ..errors import DefinitionError
 from ..messaging._serialization import clip
 from . import models
-from ._activity_records import ActivityRecorder
+from ._activity_records import ActivityRecorder, MeteredProvider
 from ._budgeted_calls import BudgetedProvider, OwnBudgetContext
 from ._chat_values import DEFAULTS, AnswerPiece, Options, Provider, Said, ToolDefinition
 from ._codec import Attachment, Part
@@ -205,7 +205,8 @@ class Model(models.Model, HostedModel):
         ctx = session.ctx
         if self.to is None:
             return self._answering(ctx, session=session.name, options=options)
-        model = SharedModel(ctx, self.to, session.name, self.longest, options, window)
+        shared = SharedModel(ctx, self.to, session.name, self.longest, options, window)
+        model = MeteredProvider(shared, ctx, self.to, self.price, shared=True)
         if self.budget is None:
             return model
         return BudgetedProvider(
@@ -224,12 +225,9 @@ class Model(models.Model, HostedModel):
 
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
         model = ctx._port().bus.shared(OpenModels).of(self)  # pyright: ignore[reportPrivateUsage]
-        return ActivityRecorder(
-            BudgetedProvider(
-                _ConfiguredProvider(model, options), ctx, session, self.budget, self.price, self.longest, turn
-            ),
-            ctx,
-        )
+        metered = MeteredProvider(_ConfiguredProvider(model, options), ctx, self.name or "model", self.price)
+        budgeted = BudgetedProvider(metered, ctx, session, self.budget, self.price, self.longest, turn)
+        return ActivityRecorder(budgeted, ctx)
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,15 +75,87 @@ class Counters:
         )
 
 
+@dataclass(slots=True)
+class ToolCounters:
+    """The calls of one tool, which the agent that runs the tool counts.
+
+    Attributes:
+        calls: Calls that have ended.
+        failures: Calls that raised an exception, timed out or had invalid arguments.
+        busy_s: Seconds spent in calls, without the wait for an approval.
+        last_error: The type of the last failure.
+    """
+
+    calls: int = 0
+    failures: int = 0
+    busy_s: float = 0.0
+    last_error: str = ""
+
+
+@dataclass(slots=True)
+class ModelCounters:
+    """The calls of one model, which the agent that calls the model's server counts.
+
+    Attributes:
+        calls, failures, busy_s, last_error: See `ToolCounters`.
+        input_tokens, output_tokens: The tokens that the server has reported.
+        cents: The cost of those tokens, if the model has a price.
+    """
+
+    calls: int = 0
+    failures: int = 0
+    input_tokens: int = 0
+    output_tokens: int = 0
+    cents: float = 0.0
+    busy_s: float = 0.0
+    last_error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """The unfinished events of one durable name, at most 5 s ago. All agents with that name share them.
+
+    Attributes:
+        waiting: Events in the stream that no agent has fetched yet.
+        retrying: Events that have failed or were delivered again, and are not settled yet.
+    """
+
+    waiting: int = 0
+    retrying: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningTurn:
+    """A turn that has not ended. `started_s` is a Unix time."""
+
+    id: str = ""
+    behavior: str = ""
+    session: str = ""
+    durable: bool = False
+    started_s: float = 0.0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStatistics:
-    """The counters of one agent. `behaviors` is keyed by method name, and `queued` counts messages in its mailboxes."""
+    """The counters of one agent.
+
+    Attributes:
+        queued: The messages in its mailboxes.
+        behaviors: The counters by method name. A durable turn counts once, when it ends.
+        tools, models: The counters by name, from the first call on.
+        durables: The backlog of each durable name.
+        turns: The oldest 64 of its running turns.
+    """
 
     name: str
     state: str
     restarts: int
     queued: int
     behaviors: dict[str, Counters] = field(default_factory=dict[str, Counters])
+    tools: dict[str, ToolCounters] = field(default_factory=dict[str, ToolCounters])
+    models: dict[str, ModelCounters] = field(default_factory=dict[str, ModelCounters])
+    durables: dict[str, Backlog] = field(default_factory=dict[str, Backlog])
+    turns: tuple[RunningTurn, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,7 +14,9 @@ from ..agents._supervision import Supervision
 from ..approvals import ApprovalDesk
 from ..errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
 from ..limits import Watcher
+from ..messaging._history import HistoryWriter
 from ._agent_runner import AgentRunner
+from ._call_metering import NodeMeters
 from ._duplicate_agents import left_behind
 from ._node_state import nodes
 
@@ -129,6 +131,7 @@ class AgentRegistry:
         self._check_approvals(name, agent)
         cell = AgentRunner(node, node.port.named(name), agent, supervision)
         self.cells[name] = cell
+        node.bus.shared(HistoryWriter).hosting(True)
         if other := left_behind(nodes, node, name, agent):
             node.log.warning(
                 f"an earlier version of agent {name!r} is still running in this program, and answers, too",
@@ -138,9 +141,14 @@ class AgentRegistry:
         try:
             await cell.start()
         except BaseException:
-            self.cells.pop(name, None)
+            self._forget(name)
             cell.abort()
             raise
+
+    def _forget(self, name: str) -> None:
+        self.cells.pop(name, None)
+        self._node.bus.shared(NodeMeters).pop(name, None)
+        self._node.bus.shared(HistoryWriter).hosting(bool(self.cells))
 
     def _check_approvals(self, name: str, agent: Agent) -> None:
         """Raises `ConfigurationError` for a second approvals agent, or if the agent needs one and the node has none."""
@@ -187,7 +195,7 @@ class AgentRegistry:
         bus = self._node.bus
         if isinstance(cell.agent, Watcher) and bus.watcher is cell.agent:
             bus.watch(None)
-        self.cells.pop(cell.name, None)
+        self._forget(cell.name)
 
     async def drain(self) -> None:
         """Stops all agents in order."""

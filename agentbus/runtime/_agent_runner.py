@@ -20,6 +20,7 @@ from ..errors import AgentBusError, AgentStopped, Closed, ConfigurationError, sa
 from ..messaging._port import Port
 from ..observability._counters import AgentStatistics, Counters
 from ._agent_host import AgentHost, State, source_of
+from ._agent_statistics import snapshot
 from ._background_tasks import BackgroundTask, PeriodicTask
 from ._dispatcher import Dispatcher
 from ._event_worker import EventWorker
@@ -417,13 +418,4 @@ class AgentRunner(AgentHost):
 
     def statistics(self) -> AgentStatistics:
         """Returns a snapshot of the agent's counters."""
-        return AgentStatistics(
-            name=self.name,
-            state=self.state,
-            restarts=self.restart_count,
-            queued=sum(worker.queued for worker in self.workers.values()),
-            behaviors={
-                **{name: worker.counters.copy() for name, worker in self.workers.items()},
-                **{name: counters.copy() for name, counters in self.ticks.items()},
-            },
-        )
+        return snapshot(self, self.restart_count, self.ticks)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from .. import __version__
@@ -117,6 +117,11 @@ def response(verb: str, info: AgentInfo, statistics: AgentStatistics, count: int
             "queued": statistics.queued,
             "behaviors": {name: _counts(counters) for name, counters in statistics.behaviors.items()},
         }
+        for key in ("tools", "models", "durables"):
+            if counted := getattr(statistics, key):
+                body["data"][key] = {name: asdict(counters) for name, counters in counted.items()}
+        if statistics.turns:
+            body["data"]["turns"] = [asdict(turn) for turn in statistics.turns]
     return json.dumps(body).encode()
 
 

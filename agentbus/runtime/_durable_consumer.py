@@ -21,6 +21,7 @@ from ..messaging._dead_letters import REST_TYPE, RETURNED
 from ..messaging._inbound_message import Inbound
 from ..messaging._serialization import ReturnedEvent, full_name
 from ..transports._interface import ConsumerSpec, Consumption, Headers, Job, JobView, Repeated
+from ._backlog_poller import BacklogPoller
 from ._durable_worker import DurableWorker
 
 OPERATOR = "operator"
@@ -60,8 +61,7 @@ class DurableConsumer:
         self._topic = topic
         self._worker = worker
         self._type = full_name(spec.type)
-        durable = (spec.durable or "").replace("{agent}", worker.host.name)
-        self._name = f"{durable}--{type_token(self._type)}"
+        self._name = f"{worker.durable}--{type_token(self._type)}"
 
     async def begin(self) -> list[Consumption]:
         """Starts consuming. Raises `StorageFailed` or `NotConnected`."""
@@ -89,7 +89,7 @@ class DurableConsumer:
             consumptions[0].stop()
             raise
         self._realm.stream_watch.read_by(self._name, events.filters, self._worker.lost)
-        return consumptions
+        return [*consumptions, self._bus.shared(BacklogPoller).watch(self._worker, streams.log, self._name)]
 
     # -- the consumer's events -------------------------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+from collections import deque
 from collections.abc import Collection, Coroutine, Hashable
 from contextlib import suppress
 from dataclasses import replace
@@ -43,6 +44,7 @@ from ..messaging._large_receive import LargeJob
 from ..messaging._large_send import SLOWEST
 from ..messaging._retry_policy import Attempts, RetryPolicy
 from ..messaging._serialization import LARGE_TYPE, full_name
+from ..observability._counters import Backlog
 from ..transports._interface import Job, identity_of
 from ._behavior_worker import SLICE_S, BehaviorWorker
 from ._task_errors import failure_of
@@ -76,15 +78,19 @@ class DurableWorker(BehaviorWorker):
         "_notes",
         "_patience",
         "_reported_s",
+        "_retries_s",
         "_settled",
         "_settled_before",
         "_watching",
+        "backlog",
         "on_spec",
     )
 
     def __init__(self, host: AgentView, spec: OnSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self.on_spec = spec
+        self.backlog = Backlog()
+        self._retries_s: deque[float] = deque(maxlen=SETTLED)  # when events that failed once are delivered again
         self._patience = RetryPolicy(spec.max_deliver, spec.exact)
         self._first = (1, self._patience.spent(_FIRST))
         self._attempts: AttemptStore | None = None
@@ -354,6 +360,19 @@ class DurableWorker(BehaviorWorker):
     def _retry(self, job: Job, delay_s: float) -> None:
         self._held.pop(identity_of(job), None)
         job.retry(delay_s)
+        if delay_s and job.attempt == 1:
+            self._retries_s.append(self.host.port.bus.loop.time() + delay_s)
+
+    def awaiting_retry(self) -> int:
+        """Returns the number of events that failed in their first delivery here, and wait for the second."""
+        now = self.host.port.bus.loop.time()
+        self._retries_s = deque((due_s for due_s in self._retries_s if due_s > now), maxlen=SETTLED)
+        return len(self._retries_s)
+
+    @property
+    def durable(self) -> str:
+        """The durable name."""
+        return (self.on_spec.durable or "").replace("{agent}", self.host.name)
 
     def _settle(self, known: Hashable) -> None:
         """Remembers that an event is settled, because its acknowledgement may be lost with the connection or the

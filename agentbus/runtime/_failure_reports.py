@@ -9,11 +9,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, said
+from ..messaging._history import HistoryWriter
 from ..messaging._serialization import AgentFailed, clip
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
+
+_DECISIONS = {"restart": "restart", "stop": "given_up", "escalate": "given_up"}
+"""The decisions of supervision that end an agent's instance, with their kinds of history entries."""
 
 
 class FailureReporter:
@@ -26,6 +30,7 @@ class FailureReporter:
 
     Attributes:
         coalesced_messages: the number of messages that reached a queue group in frames of several messages.
+        history: receives the failures. It is set when the node's bus exists.
     """
 
     def __init__(self, node: str, log: FilteringBoundLogger, publish: Callable[[AgentFailed], None]) -> None:
@@ -38,10 +43,17 @@ class FailureReporter:
         self._timer: asyncio.Handle | None = None
         self._context = copy_context()
         self.coalesced_messages = 0
+        self.history: HistoryWriter | None = None
 
     def behavior_failed(self, agent: str, behavior: str, error: Exception, decision: str) -> None:
-        """Reports that a behavior raised. An `AgentBusError` is only logged, at level info."""
-        decided = decision in ("restart", "stop", "escalate")  # supervision already limits the rate of these
+        """Reports that a behavior raised. An `AgentBusError` is logged at level info, and is not published."""
+        if self.history is not None:
+            method, details = behavior.removeprefix("_turns_of_"), {"decision": decision}
+            kind = "refusal" if isinstance(error, AgentBusError) else "failure"
+            self.history.failure(kind, error, agent, method, details=details)
+            if decision in _DECISIONS:
+                self.history.failure(_DECISIONS[decision], error, agent, method, details=details)
+        decided = decision in _DECISIONS  # supervision already limits the rate of these
         count = self._reports.due((f"failed: {type(error).__name__}", agent, behavior), always=decided)
         if not count:
             return

@@ -14,6 +14,7 @@ from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
 from ..messaging._durable_streams import DurableStreams
+from ..messaging._history import HistoryWriter
 from ..messaging._port import Port
 from ..messaging._serialization import AgentFailed, full_name
 from ..messaging._stream_monitor import StreamMonitor
@@ -93,6 +94,8 @@ class NodeConnection:
             max_hops=self._max_hops,
             limits=self._sender_limits,
         )
+        self.reporting.history = bus.shared(HistoryWriter)
+        self.reporting.history.replicas = self._stream_limits.replicas
         bus.on_unheard = self.reporting.unheard
         bus.pending.on_late = self.reporting.stood_still
         if self._identity is not None:
@@ -128,6 +131,7 @@ class NodeConnection:
             if not crash:
                 await self.bus.end_shared()
             self.bus.close(crash=crash)
+            await self.bus.shared(HistoryWriter).close(crash=crash)
             self.reporting.flush()
         if crash:
             await self.transport.close(timeout_s=0.0)

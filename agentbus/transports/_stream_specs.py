@@ -170,6 +170,12 @@ class Position(NamedTuple):
     waiting: int
 
 
+class DetailedPosition(Position):
+    """A `Position` that also counts the unsettled messages, and those of them that were delivered more than once."""
+
+    unsettled = redelivered = 0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerSpec:
     """The settings of a durable consumer, whose position in a stream is shared by all processes that use its name.

@@ -157,7 +157,7 @@ def test_a_handler_can_not_ignore_the_end_of_its_turn() -> None:
         await node.cancel(answer.id)
         await sim.sleep(3.0)
         assert done == ["ignored"]
-        assert node.agent_statistics("worker").behaviors["_turns_of_work"].handled == 1
+        assert node.agent_statistics("worker").behaviors["work"].expired == 1
 
     Simulation(1).run(scenario)
 

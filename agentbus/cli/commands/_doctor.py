@@ -11,6 +11,7 @@ import json
 import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from time import time
@@ -19,6 +20,7 @@ from typing import Any
 from agentbus import __version__
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
+from agentbus.messaging._history import history_spec
 from agentbus.messaging._stream_monitor import removal_command, set_by_older_node
 from agentbus.observability import _log_setup as logs
 from agentbus.observability._terminal import shell_command
@@ -88,11 +90,12 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     realm = arguments.realm
     specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
     starter = "a node of this version that uses durable events"
+    push = "Run: agentbus realm push DIR" if arguments.identity is not None else ""
     if arguments.identity is not None:
         note("Permissions, exports and servers are checked only with the realm's folder: agentbus doctor DIR")
         starter = "the enroller of this version"
     async with linked(arguments.url, realm, arguments.identity) as link:
-        async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False):
+        async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
             yield finding
         async for finding in _check_nodes(link, realm, arguments.timeout):
             yield finding
@@ -115,7 +118,7 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnos
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         link = CommandConnection(transport, f"{OPERATOR_NODE}.{own_name()}", name)
         async for finding in _check_streams(
-            link, name, specs, "the enroller of this version", timeout_s, required=True
+            link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
         ):
             yield finding
         async for finding in _check_nodes(link, name, timeout_s):
@@ -123,12 +126,23 @@ async def _check_folder(folder: Path, timeout_s: float) -> AsyncIterator[Diagnos
 
 
 async def _check_streams(
-    link: CommandConnection, realm: str, specs: Sequence[StreamSpec], starter: str, timeout_s: float, *, required: bool
+    link: CommandConnection,
+    realm: str,
+    specs: Sequence[StreamSpec],
+    starter: str,
+    timeout_s: float,
+    *,
+    required: bool,
+    push: str,
 ) -> AsyncIterator[Diagnosis]:
-    """Compare streams with their specs. `starter` is the program that creates and updates the streams."""
+    """Compare streams with their specs. `starter` is the program that creates and updates the streams.
+
+    `push` tells how to push a realm with identities, and is empty for other realms.
+    """
     start = f"Start or restart {starter}."
     configs: dict[str, dict[str, Any]] = {}
-    for spec in specs:
+    history = history_spec(realm)
+    for spec in (*specs, history):
         subject = f"$JS.API.STREAM.INFO.{spec.name}"
         try:
             answer = json.loads((await link.ask(subject, b"", None, timeout_s=timeout_s))[0])
@@ -146,6 +160,11 @@ async def _check_streams(
         elif answer["error"].get("err_code") != STREAM_MISSING:
             problem = f"Stream {spec.name} is not available: {answer['error'].get('description')}."
             yield Diagnosis("server", problem, "Check that the servers run, and read their logs.")
+        elif spec is history:
+            problem = f"Stream {spec.name} does not exist, so failures and restarts are not recorded."
+            remedy = "Start a node of this version with an agent, and leave 32 MiB of storage for the stream."
+            if push or await _has_agents(link, realm, timeout_s):  # otherwise the first agent's node creates it
+                yield Diagnosis("stream", problem, push or remedy)
         elif required:
             yield Diagnosis("stream", f"Stream {spec.name} does not exist.", start)
     log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
@@ -153,6 +172,13 @@ async def _check_streams(
     if dead_s:
         remedy = start if set_by_older_node(dead_s, log_s) else f"Run: {removal_command(dead)}"
         yield Diagnosis("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
+
+
+async def _has_agents(link: CommandConnection, realm: str, timeout_s: float) -> bool:
+    with suppress(Unauthorized):  # `_check_nodes` reports this
+        answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census())
+        return any(service.realm == realm for service in read_services(answers, ()))
+    return False
 
 
 async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Diagnosis]:

@@ -1,13 +1,14 @@
 """List the running agents, and the NATS micro services of other frameworks (ADR-32).
 
 The counts are totals since each agent started. With --interval or --watch, the command takes repeated samples and also
-shows message rates.
+shows message rates. Rows below an agent show its tools, its models, and durable events that wait or are retried.
 """
 
 from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, Namespace
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
@@ -78,7 +79,7 @@ async def show(arguments: Namespace) -> None:
                 if arguments.json:
                     screen.records([_as_json(service, sample.rate(service, before)) for service in sample.services])
                 else:
-                    screen.rows([_row(service, sample.rate(service, before)) for service in sample.services])
+                    screen.rows([row for each in sample.services for row in _rows(each, sample.rate(each, before))])
                 for gap in sample.gaps:
                     note(gap)
                 if not arguments.watch:
@@ -101,6 +102,26 @@ async def _sample(link: CommandConnection, arguments: Namespace) -> Sample:
     services = read_services(infos, statistics)
     shown = [service for service in services if arguments.realm in (None, service.realm)]
     return Sample(shown, asyncio.get_running_loop().time(), gaps(censuses, arguments.realm))
+
+
+def _rows(service: Service, rate: float | None) -> list[list[str]]:
+    """Return the row of an agent, and below it a row for each tool, model and backlog."""
+    parts: list[tuple[str, str, object, object, object]] = [
+        (f"tool {name}", f"{tool.calls} calls, {tool.busy_s:.2f} s", tool.calls - tool.failures, tool.failures, "")
+        for name, tool in service.tools.items()
+    ]
+    for name, model in service.models.items():
+        used = f"{model.calls} calls, {model.input_tokens} + {model.output_tokens} tokens, {model.cents:.2f} cents"
+        parts.append((f"model {name}", used, model.calls - model.failures, model.failures, ""))
+    for name, backlog in service.durables.items():
+        if backlog.waiting or backlog.retrying:
+            text = f"{backlog.waiting} waiting, {backlog.retrying} retrying"
+            parts.append((f"durable {name}", text, "", "", backlog.waiting))
+    below = [
+        [f"- {what}", "", "", "", text, str(handled), "", str(failed), "", str(queued), ""]
+        for what, text, handled, failed, queued in parts
+    ]
+    return [_row(service, rate), *below]
 
 
 def _row(service: Service, rate: float | None) -> list[str]:
@@ -144,6 +165,9 @@ def _as_json(service: Service, rate: float | None) -> dict[str, Any]:
         "dropped": service.dropped,
         "restarts": service.restarts,
         "queued": service.queued,
+        "tools": {name: asdict(counters) for name, counters in service.tools.items()},
+        "models": {name: asdict(counters) for name, counters in service.models.items()},
+        "durables": {name: asdict(backlog) for name, backlog in service.durables.items()},
         "uptime_s": None if uptime is None else round(uptime, 3),
     }
 

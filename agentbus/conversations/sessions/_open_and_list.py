@@ -15,6 +15,7 @@ from ..._subjects import check_text
 from ...agents._context import Context
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, SubjectError, Unauthorized
 from ...messaging._bus import Bus
+from ...runtime._call_metering import metered_turn
 from ...storage import Bucket, Delete
 from ...transports._interface import Transport
 from ...transports._stream_specs import default
@@ -90,7 +91,8 @@ async def session(
         found = Session(ctx, name, archive, limit=limit, overflow=overflow)
         await found.restore()
         try:
-            yield found
+            with metered_turn(ctx, session=name):
+                yield found
         finally:
             await found.turns.close()
 

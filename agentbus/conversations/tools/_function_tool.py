@@ -13,6 +13,7 @@ from ...agents._context import Context
 from ...agents._registration import BRINGS
 from ...errors import AgentBusError, DefinitionError, said
 from ...messaging._serialization import clip
+from ...runtime._call_metering import tool_call
 from ...runtime._executor import Executor
 from ...runtime._task_errors import let_go
 from .._chat_values import ToolDefinition
@@ -67,6 +68,8 @@ class FunctionTool:
         try:
             given = told.arguments.read(arguments)
         except WrongArguments as error:
+            with tool_call(ctx, told.offer.name) as call:
+                call.fail(error)
             return FailureText(error)
         if told.approval is not None:
             approval = discreet(told.approval) if secret else told.approval
@@ -81,7 +84,10 @@ class FunctionTool:
         begin = partial(self.function, **given)
         work = begin if _is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
-            return result_of(await within(told.timeout_s, work, ctx, told.offer.name))
+            with tool_call(ctx, told.offer.name) as call:
+                result = result_of(await within(told.timeout_s, work, ctx, told.offer.name))
+                call.content = {} if secret else {"arguments": arguments, "result": result}
+            return result
         except ToolTimeout:
             text = f"{told.offer.name} gave no result within {told.timeout_s:g} s. It may have done its work in part."
             return FailureText(text)
@@ -92,6 +98,10 @@ class FunctionTool:
             else:
                 log.error("tool failed", **placed(error, secret=secret))
             return FailureText(f"{told.offer.name} failed: {type(error).__name__}: {clip(said(error), 1000)}")
+
+
+class ToolFailed(Exception):
+    """Stands for a failure that a tool has reported only as text."""
 
 
 class ToolTimeout(Exception):

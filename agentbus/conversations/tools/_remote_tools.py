@@ -11,11 +11,12 @@ from weakref import WeakKeyDictionary
 from ...agents._context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
+from ...runtime._call_metering import call_elsewhere, tool_call
 from ...transports._interface import Transport
 from .._chat_values import ToolDefinition
 from ._approvals import TURN, CallingTurn
 from ._codec import LONGEST_S, CallTool, FindTools, FoundTools, ToolResult, decode
-from ._function_tool import ToolTimeout, within
+from ._function_tool import ToolFailed, ToolTimeout, within
 from ._results import FailureText, cut
 
 NEW_S = 0.05
@@ -49,20 +50,35 @@ class AgentTool:
 
     async def call(self, arguments: str, ctx: Context) -> str:
         """See `Tool.call`. If an agent is gone, the next one is tried, but a call that has started is not repeated."""
+        try:
+            result = await self._ask_owner(arguments, ctx)
+        except _NoResult as missing:  # no agent that runs the tool has counted this call
+            with tool_call(ctx, self.name) as call:
+                call.fail(missing.__cause__ or NoResponders(str(missing)))
+            return FailureText(missing)
+        with call_elsewhere(ctx, "tool", self.name) as call:
+            call.error = ToolFailed() if isinstance(result, FailureText) else None
+        return result
+
+    async def _ask_owner(self, arguments: str, ctx: Context) -> str:
         turn, limit_s = TURN.get() or CallingTurn("", str), self.timeout_s + WAY_S
         call = CallTool(name=self.name, arguments=arguments.encode("utf-8", "replace").decode(), session=turn.session)
         for agent in ctx.rng.sample(self.agents, len(self.agents)):
             try:
                 return await within(limit_s, partial(_result, call, agent, ctx), ctx, self.name)
-            except ToolTimeout:
-                return FailureText(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.")
+            except ToolTimeout as error:
+                raise _NoResult(f"{self.name} of agent {agent} gave no result within {limit_s:g} s.") from error
             except (NoResponders, SchemaMismatch):  # the agent is gone, or does not have this tool any more
                 continue
             except AgentBusError as error:
-                return FailureText(
+                raise _NoResult(
                     f"{self.name} of agent {agent} failed: {type(error).__name__}: {clip(said(error), 1000)}"
-                )
-        return FailureText(f"{self.name} is not there any more: no agent that has it is running.")
+                ) from error
+        raise _NoResult(f"{self.name} is not there any more: no agent that has it is running.")
+
+
+class _NoResult(Exception):
+    """No agent has answered a tool call. The text is meant for the model."""
 
 
 async def _result(call: CallTool, agent: str, ctx: Context) -> str:

@@ -9,11 +9,12 @@ from typing import Any, TypeAlias
 
 from ...agents._context import Context
 from ...messaging._serialization import clip
+from ...runtime._call_metering import tool_call
 from .._activity_records import act
 from .._chat_values import Call, ToolDefinition
 from ._approvals import desk_for
-from ._function_tool import FunctionTool, Tool, as_tool
-from ._remote_tools import ToolQuery, find
+from ._function_tool import FunctionTool, Tool, ToolFailed, as_tool
+from ._remote_tools import AgentTool, ToolQuery, find
 from ._results import SECRET, FailureText, has_secrets
 
 Given: TypeAlias = Tool | ToolQuery | Callable[..., Any]
@@ -39,10 +40,22 @@ class Toolbox:
             return f"There is no tool {clip(call.name, 80)!r}. The tools are: {there}."
         secret = has_secrets(tool.offer)
         with act(ctx, f"calls {call.name}", arguments=SECRET if secret else call.arguments) as facts:
-            result = await tool.call(call.arguments, ctx)
+            result = await _metered(tool, call.arguments, ctx)
             told = "error" if isinstance(result, FailureText) else "result"
             facts[told] = SECRET if secret else str(result)
         return str(result)
+
+
+async def _metered(tool: Tool, arguments: str, ctx: Context) -> str:
+    """Call a tool, and count the call unless the tool does that itself."""
+    if isinstance(tool, FunctionTool | AgentTool):
+        return await tool.call(arguments, ctx)
+    with tool_call(ctx, tool.offer.name) as call:
+        result = await tool.call(arguments, ctx)
+        call.content = {} if has_secrets(tool.offer) else {"arguments": arguments, "result": result}
+        if isinstance(result, FailureText):
+            call.fail(ToolFailed())
+    return result
 
 
 async def toolbox(ctx: Context, given: Iterable[Given]) -> Toolbox:

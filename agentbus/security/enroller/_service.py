@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar
 
@@ -24,6 +25,7 @@ from ...agents._decorators import every, on_start, on_stop, rpc
 from ...agents._supervision import Supervision
 from ...errors import AgentBusError, ConfigurationError, Refused, StorageFailed, Unauthorized
 from ...messaging._durable_streams import DurableStreams, content_spec
+from ...messaging._history import history_spec
 from ...messaging._stream_monitor import StreamMonitor
 from ...transports._interface import StreamLimits
 from .._credentials import read_secret
@@ -193,6 +195,8 @@ class Enroller(Agent):
             await ctx.transport.ensure_stream(spec)
         self._made = state.layout, state.servers
         await self._ensure_content(ctx)
+        with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
+            await ctx.transport.ensure_stream(history_spec(state.public.realm, self._limits().replicas))
 
     async def _ensure_content(self, ctx: Context) -> None:
         self._has_content = False  # The realm's settings may have changed.

@@ -14,7 +14,8 @@ Invariants:
   request with the reply subject ``$JS.API.STREAM.PURGE.X``, and so purge a stream.
 * Only `operator` and `enroller` may create, change, purge or delete a stream, because a stream's settings can copy
   another stream's messages to subjects that more nodes may read.
-* A node writes its claims on durable events, and the content of large events, under its own name.
+* A node writes its claims on durable events, the content of large events, and its history under its own name. Only
+  `operator` reads the history.
 * Only nodes that are enrolled for a job may use its streams and leases. Only nodes that are enrolled for an agent with
   an escrow ledger's name may write that ledger's bucket.
 
@@ -42,7 +43,7 @@ _CONSUME = ("CONSUMER.CREATE.{s}.*", "CONSUMER.INFO.{s}.*", "CONSUMER.MSG.NEXT.{
 _MAKE = ("STREAM.CREATE.{s}", "STREAM.UPDATE.{s}")
 _RULE = ("STREAM.PURGE.{s}", "STREAM.MSG.DELETE.{s}", "STREAM.DELETE.{s}", "CONSUMER.DELETE.{s}.*")
 SERVICES = ("$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$KV.>")
-KINDS = ("log", "dead", "seen", "content", "epochs", "shard")
+KINDS = ("log", "dead", "seen", "content", "epochs", "shard", "history")
 """The kinds of streams with subjects below the realm's name."""
 
 
@@ -117,14 +118,14 @@ class Layout:
         """Every stream of the realm, with the subjects that agents may store in it.
 
         The streams hold durable events, dead letters, claims on signed events, the content of large events, voter sets,
-        sharding jobs, buckets and escrow ledgers.
+        the history, sharding jobs, buckets and escrow ledgers.
         """
         realm = self.realm
         found: dict[str, tuple[str, ...]] = {
             f"agentbus_{realm}_{kind}": (f"{realm}.{kind}.>",) for kind in ("log", "dead")
         }
         found[f"agentbus_{realm}_epochs"] = ()  # Only the enroller writes here.
-        for kind in ("seen", "content"):
+        for kind in ("seen", "content", "history"):
             found[f"agentbus_{realm}_{kind}"] = (f"{realm}.{kind}.{NODE}.>",)
         for job in self.jobs:
             found |= zip(_job_streams(realm, job), _job_streams(realm, JOB).values(), strict=True)
@@ -166,10 +167,11 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     asked = (f"{realm}.to.*.*", f"{realm}.any.*", f"{realm}.all.*", f"{realm}.call.*", f"{realm}.closed.*")
     answers = (f"{realm}.in.*.*", f"{realm}.in.*.*.*")
     dead, seen, epochs, content = (f"agentbus_{realm}_{kind}" for kind in ("dead", "seen", "epochs", "content"))
+    history, own_history = f"agentbus_{realm}_history", f"{realm}.history.{NODE}.>"
     every = layout.streams
     stored = dict.fromkeys(subject for subjects in every.values() for subject in subjects)
     shards = [stream for job in layout.jobs for stream in _job_streams(realm, job)]
-    used = [stream for stream in every if stream not in (dead, seen, content, *shards)]
+    used = [stream for stream in every if stream not in (dead, seen, content, history, *shards)]
     if layout.jobs:
         used += _job_streams(realm, JOB)
     return {
@@ -198,15 +200,18 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             deaf=(enrol, f"{realm}.all.{ENROL_TYPE}"),
         ),
         "approver": Permissions(
-            publish=(enrol, *(f"{realm}.all.{kind}" for kind in APPROVING)), subscribe=(inbox,), subscriptions=64
+            publish=(enrol, own_history, *(f"{realm}.all.{kind}" for kind in APPROVING)),
+            subscribe=(inbox,),
+            subscriptions=64,
         ),
-        "observer": Permissions(publish=(enrol, *present, *answers), subscribe=(inbox, *present, *heard)),
+        "observer": Permissions(publish=(enrol, own_history, *present, *answers), subscribe=(inbox, *present, *heard)),
         "joiner": Permissions(publish=(enrol,), subscribe=(inbox, *present), subscriptions=64),
         "enroller": Permissions(
             publish=(
                 *heard,
                 *answers,
                 f"{realm}.epochs.set",
+                own_history,
                 *_streams(every, ("STREAM.INFO.{s}",), _MAKE),
                 *_streams([epochs], _READ[1:]),
             ),
@@ -221,6 +226,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 f"{realm}.log.>",
                 f"{realm}.dead.>",
                 f"{realm}.content.>",
+                own_history,
                 *_streams(every, _READ, _CONSUME, _MAKE, _RULE),
                 *_settled(every),
             ),

@@ -17,6 +17,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
+from ...messaging._history import history_spec
 from ...transports._interface import Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, trusting
@@ -115,6 +116,13 @@ async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> l
                 done.append(_name(answer))
     await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
     return sorted(done)
+
+
+async def add_history(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
+    """Create the history stream, which a realm of an earlier release lacks. Raises `AgentBusError`."""
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        spec = history_spec(realm.public.realm, 3 if realm.state.servers >= 3 else 1)
+        await transport.ensure_stream(spec, timeout_s=timeout_s)
 
 
 async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *, timeout_s: float = 5.0) -> None:

@@ -19,13 +19,16 @@ from ...agents._context import Context
 from ...agents._decorators import rpc
 from ...agents._registration import Answer, Rpc, add
 from ...errors import AgentBusError, DefinitionError, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
+from ...messaging._history import keep_private
 from ...messaging._port_replies import send_note
 from ...messaging._serialization import Signs, full_name
+from ...runtime._agent_statistics import TURNS_OF
+from ...runtime._call_metering import turn_outcomes
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined
 from ._journal_reader import BEGUN_S, JournalReader
 from ._journal_store import BUCKET, JournalStore
 from ._model import SILENT_S
-from ._runner import run
+from ._runner import count_error, run
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -50,11 +53,19 @@ class DurableRpc(Rpc[Q, R]):
         @wraps(function)
         async def ask(_: object, message: Q, ctx: Context) -> AsyncIterator[R]:
             turn = durable(message) if callable(durable) else ctx.message_id
-            async with await _asked(ctx, spec.name, message, reply, turn) as parts:
+            try:
+                reader = await _asked(ctx, spec.name, message, reply, turn)
+            except AgentBusError as error:
+                outcomes = turn_outcomes(ctx, spec.name)
+                outcomes.received += 1
+                count_error(outcomes, error)
+                raise
+            async with reader as parts:
                 try:
                     while (part := await parts.next()) is not None:
                         yield part
-                except AgentBusError:
+                except AgentBusError as error:
+                    keep_private(error)
                     if parts.ended:
                         _announce(ctx, Signs.Turn())
                     raise
@@ -131,11 +142,11 @@ def _turns(function: Callable[..., Any], spec: RpcSpec) -> Callable[..., Any]:
             ctx.log.warning("refused a turn that did not come from the agent itself", sender=ctx.sender)
             return
         request = spec.type.FromString(asked.request)
-        error = await run(ctx, asked, spec.reply, lambda turn: function(agent, request, turn))
+        error = await run(ctx, asked, spec.name, spec.reply, lambda turn: function(agent, request, turn))
         if error is not None:
             ctx._host.failed(spec.name, error)  # pyright: ignore[reportPrivateUsage]
 
-    turns.__name__ = f"_turns_of_{spec.name}"
+    turns.__name__ = f"{TURNS_OF}{spec.name}"
     turns.__qualname__ = f"{function.__qualname__}, durable"
     told = OnSpec(
         name=turns.__name__,

@@ -8,8 +8,10 @@ from collections.abc import AsyncIterator, Callable
 from google.protobuf.message import Message
 
 from ...agents._context import Context
-from ...errors import AgentBusError
+from ...errors import AgentBusError, said
 from ...messaging._serialization import full_name
+from ...observability._counters import Counters
+from ...runtime._call_metering import MeteredTurn, metered_turn, turn_outcomes
 from ...runtime._durable_worker import Superseded
 from ...runtime._generators import drive
 from ...runtime._task_errors import failure_of
@@ -28,12 +30,13 @@ Speak = Callable[[Context], AsyncIterator[Message]]
 """The handler, bound to its agent and request."""
 
 
-async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak) -> Exception | None:
+async def run(ctx: Context, asked: TurnAsked, behavior: str, reply: type[Message], speak: Speak) -> Exception | None:
     """Run or resume a turn until it ends. Return the error that the handler raised in this process, if any.
 
     Args:
         ctx: The context of the event that delivered the turn.
         asked: That event.
+        behavior: The name of the handler's method.
         reply: The message type of the chunks.
         speak: The handler.
 
@@ -50,25 +53,51 @@ async def run(ctx: Context, asked: TurnAsked, reply: type[Message], speak: Speak
             await _cancel_sub_turns(ctx, course)  # its process may have died before it could do that
         return None
     error: Exception | None = None
-    try:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(journal.write(), name=f"{ctx.me}: journal")
-            if delivery.last:
-                error = died()
-            else:
-                error = await _handle(TurnContext(ctx, asked, journal, course), reply, speak, journal, course)
-            journal.add(TurnEnded(error))
-            journal.close()
-    except BaseExceptionGroup as errors:
-        (raised,) = errors.exceptions
-        if not isinstance(raised, TurnLost):
-            raise raised from None
-        if (await journal.read()).ended is None:
-            raise Superseded(str(raised)) from None
-        error = None  # it was cancelled
+    cancelled = False
+    with metered_turn(ctx, durable_id=asked.id, behavior=behavior, sender=asked.sender) as turn:
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(journal.write(), name=f"{ctx.me}: journal")
+                if delivery.last:
+                    error = died()
+                else:
+                    error = await _handle(TurnContext(ctx, asked, journal, course), reply, speak, journal, course)
+                journal.add(TurnEnded(error))
+                journal.close()
+        except BaseExceptionGroup as errors:
+            (raised,) = errors.exceptions
+            if not isinstance(raised, TurnLost):
+                raise raised from None
+            if (await journal.read()).ended is None:
+                raise Superseded(str(raised)) from None
+            error, cancelled = None, True
+        _count(turn, turn_outcomes(ctx, behavior), error, cancelled=cancelled)
     await _cancel_sub_turns(ctx, course)
     await shelf.ended(journal)
     return error
+
+
+def _count(turn: MeteredTurn, outcomes: Counters, error: Exception | None, *, cancelled: bool) -> None:
+    """Record how a turn has ended. A cancelled turn counts as expired."""
+    if error is not None:
+        turn.outcome = "failed"
+        turn.fail(error)
+        count_error(outcomes, error)
+    elif cancelled:
+        turn.outcome = "cancelled"
+        outcomes.expired += 1
+    else:
+        turn.outcome = "done"
+        outcomes.handled += 1
+
+
+def count_error(outcomes: Counters, error: Exception) -> None:
+    """Count a turn that has failed or was refused."""
+    outcomes.last_error = f"{type(error).__name__}: {said(error)}"[:500]
+    if isinstance(error, AgentBusError):
+        outcomes.refused += 1
+    else:
+        outcomes.failed += 1
 
 
 async def _cancel_sub_turns(ctx: Context, course: ReplayState) -> None:

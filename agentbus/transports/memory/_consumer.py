@@ -18,6 +18,7 @@ from itertools import count
 
 from ..._subjects import matches
 from .._interface import ConsumerSpec, Headers, Job, Position
+from .._stream_specs import DetailedPosition
 from ._connection import MemoryConnection
 from ._stream import MemoryStream, StreamEntry
 
@@ -80,7 +81,12 @@ class MemoryConsumer:
 
     def position(self) -> Position:
         """See `Inspecting.consumer_position`."""
-        return Position(self._delivered, sum(1 for _ in self.stream.since(self.spec.filters, self._delivered)))
+        waiting = sum(1 for _ in self.stream.since(self.spec.filters, self._delivered))
+        position = DetailedPosition(self._delivered, waiting)
+        attempts = {sequence: following - 1 for sequence, following in self._again.items()}
+        attempts |= {sequence: each.attempt for sequence, each in self._unsettled.items()}
+        position.unsettled, position.redelivered = len(attempts), sum(attempt > 1 for attempt in attempts.values())
+        return position
 
     def dispatch(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[UnsettledDelivery]:
         """Yield the deliveries that are due, while a reachable subscription has capacity."""

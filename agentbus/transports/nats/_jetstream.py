@@ -18,6 +18,7 @@ from ..._backoff import backoff_s
 from ..._subjects import matches
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from .._interface import Headers, Position, StreamLimits, StreamSpec, StreamState
+from .._stream_specs import DetailedPosition
 from ._api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
 from ._batch_publisher import BatchPublisher
 
@@ -159,7 +160,9 @@ class JetStream:
         """See `Inspecting.consumer_position`."""
         what = f"the state of consumer {consumer!r} is not known"
         found = await self.api(f"CONSUMER.INFO.{stream}.{consumer}", {}, what, deadline)
-        return Position(found["delivered"]["stream_seq"], found["num_pending"])
+        position = DetailedPosition(found["delivered"]["stream_seq"], found["num_pending"])
+        position.unsettled, position.redelivered = found["num_ack_pending"], found["num_redelivered"]
+        return position
 
     async def replicas(self, stream: str, deadline: float) -> int:
         """Return the current number of replicas of a stream, which may change at any time. Raises as `api` does."""

@@ -11,10 +11,12 @@ from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 
+from agentbus.errors import AgentBusError
 from agentbus.observability import _log_setup as logs
 
 from ..._common_options import Subcommand, add_subcommands, count, port, tell, whole_seconds
 from ..._error_output import UsageError
+from ..._output import note
 from . import _change
 from ._init_options import add_founding, demands_of, files_of, layout_of
 from ._realm_sync import pushed, take_over
@@ -135,11 +137,17 @@ def _show(arguments: Namespace) -> int:
 def _push(arguments: Namespace) -> int:
 
     from agentbus.security.realm._folder import RealmFolder
+    from agentbus.security.realm._server_updates import add_history
 
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     there = take_over(realm, now_s)
-    tell(arguments, {"told": pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False)})
+    told = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False)
+    try:
+        asyncio.run(add_history(realm, now_s))
+    except AgentBusError as error:  # the permissions are pushed, and agents work without a history
+        note(f"the history stream was not added: {error}")
+    tell(arguments, {"told": told})
     return 0
 
 

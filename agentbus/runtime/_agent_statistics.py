@@ -1,0 +1,67 @@
+"""Collects the counters of an agent from its workers and meters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from ..observability._counters import AgentStatistics, Backlog, Counters
+from ._agent_host import AgentHost
+from ._call_metering import AgentMeters, NodeMeters
+from ._durable_worker import DurableWorker
+
+TURNS_OF = "_turns_of_"
+"""The prefix of the inner behavior that runs the durable turns of a method."""
+_UNUSED = AgentMeters()
+
+
+def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> AgentStatistics:
+    """Returns a copy of an agent's counters."""
+    meters = host.port.bus.shared(NodeMeters).get(host.name, _UNUSED)
+    behaviors: dict[str, Counters] = {}
+    durables: dict[str, Backlog] = {}
+    queued = 0
+    for name, worker in host.workers.items():
+        queued += worker.queued
+        behaviors[name] = worker.counters.copy()
+        if type(worker) is DurableWorker:  # one durable name may cover several types
+            before, own = durables.get(worker.durable, Backlog()), worker.backlog
+            durables[worker.durable] = Backlog(before.waiting + own.waiting, before.retrying + own.retrying)
+    for name in [name for name in behaviors if name.startswith(TURNS_OF)] if durables else ():
+        method = name.removeprefix(TURNS_OF)
+        outcomes = meters.outcomes.get(method, Counters())
+        behaviors[method] = _of_turns(behaviors[method], behaviors.pop(name), outcomes)
+    for name, counters in ticks.items():
+        behaviors[name] = counters.copy()
+    if meters is _UNUSED:
+        return AgentStatistics(
+            name=host.name, state=host.state, restarts=restarts, queued=queued, behaviors=behaviors, durables=durables
+        )
+    return AgentStatistics(
+        name=host.name,
+        state=host.state,
+        restarts=restarts,
+        queued=queued,
+        behaviors=behaviors,
+        tools={name: replace(counters) for name, counters in meters.tools.items()},
+        models={name: replace(counters) for name, counters in meters.models.items()},
+        durables=durables,
+        turns=meters.running(),
+    )
+
+
+def _of_turns(requests: Counters, deliveries: Counters, outcomes: Counters) -> Counters:
+    """Combines the counters of a durable method. The handler of its request only reads the turn's journal."""
+    return replace(
+        outcomes,
+        received=deliveries.received + outcomes.received,
+        failed=outcomes.failed + deliveries.failed,
+        refused=outcomes.refused + deliveries.refused,
+        dropped=requests.dropped,
+        malformed=requests.malformed + deliveries.malformed,
+        limited=requests.limited,
+        dead_lettered=deliveries.dead_lettered,
+        lost=deliveries.lost,
+        busy_s=deliveries.busy_s,
+        last_error=outcomes.last_error or deliveries.last_error,
+    )
