@@ -38,6 +38,8 @@ COMMANDS = {
     "audit": "verify and read a tamper-evident audit log",
     "why": "trace the causes of a message, or show how a job was awarded",
     "call": "send a JSON request to an agent and print the reply",
+    "gateway": "serve agents by MCP, A2A, the OpenAI chat API and plain HTTP",
+    "mcp": "serve agents as an MCP server on standard input and output",
     "load": "run a load test against agents",
     "tap": "print messages live as they pass through the broker",
     "content": "store, share and download files of any size",

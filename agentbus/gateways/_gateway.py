@@ -26,9 +26,16 @@ from ..errors import AgentBusError, ConfigurationError
 from ._catalog import Catalog
 from ._clients import ClientRegistry
 from ._frontend import Frontend
+from ._mcp_server import mcp_routes
+from ._openai_chat import chat_routes
+from ._plain_http import http_routes
 from ._responses import failure_response
 
-PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRoute]]]] = []
+PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRoute]]]] = [
+    mcp_routes,
+    chat_routes,
+    http_routes,
+]
 
 
 class Gateway(Agent):
