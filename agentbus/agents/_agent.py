@@ -68,6 +68,18 @@ def default_name(kind: type[Agent]) -> str:
     return in_kebab_case(kind.__name__)
 
 
+def set_default_name(agent: Agent, name: str) -> None:
+    """Gives one instance a default name that replaces the name of its class."""
+    vars(agent)["__default_name__"] = name
+
+
+def default_name_of(agent: Agent | type[Agent]) -> str:
+    """Returns the default name of an agent or an agent class."""
+    if isinstance(agent, type):
+        return default_name(agent)
+    return vars(agent).get("__default_name__") or default_name(type(agent))
+
+
 def in_kebab_case(name: str) -> str:
     """Converts ``HTTPProbe`` or ``http_probe`` to ``http-probe``."""
     return _WORD.sub("-", name).replace("_", "-").strip("-").lower()

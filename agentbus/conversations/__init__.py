@@ -1,6 +1,8 @@
 """Language-model agents with streaming replies, tool calls, sessions and budgets.
 
 * `Model` calls an OpenAI-compatible server or a function. `talk` streams the answer, and `ask` returns it whole.
+* `Hosted` runs an agent of Pydantic AI, the OpenAI Agents SDK or LangGraph. `langchain_tools` gives a graph the tools
+  of other agents.
 * `Budget` limits what model calls may cost. `declare` lets a budget pay for messages, and `BudgetWarning` is published
   when 80 % is spent.
 * `tool` marks a method that models may call. `two_of` requires the approval of two people.
@@ -28,6 +30,7 @@ from ._codec import Ask, Attachment, Part
 from ._model_agent import Model
 from ._remote_errors import AnswerInvalid
 from .budgets import Budget, BudgetWarning, declare
+from .hosting import Hosted, langchain_tools
 from .models._scripted_server import Fault, ScriptedServer
 from .sessions import Overflow, Session, SessionFull, SessionLost, delete_session, list_sessions, session
 from .tools import tool, wanted
@@ -40,6 +43,7 @@ __all__ = [
     "BudgetWarning",
     "Call",
     "Fault",
+    "Hosted",
     "Model",
     "Overflow",
     "Part",
@@ -51,6 +55,7 @@ __all__ = [
     "Usage",
     "declare",
     "delete_session",
+    "langchain_tools",
     "list_sessions",
     "session",
     "tool",

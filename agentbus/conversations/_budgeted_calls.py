@@ -58,7 +58,7 @@ class BudgetedProvider:
         most = Usage(request_size(said, offers), longest or LONGEST)
         paid = reserve(self.ctx, self.budget, most=most, price=self.price, session=self.session, turn=self.turn)
         async with paid as spending:
-            meter = _Meter(most, Scale.of(said))
+            meter = UsageMeter(most, Scale.of(said))
             try:
                 async with aclosing(
                     self.model.chat(said, offers, most.answered if spending.metered else longest)
@@ -78,7 +78,7 @@ class BudgetedProvider:
                 spending.used(meter.usage or meter.bound())
 
 
-class _Meter:
+class UsageMeter:
     """Counts what a model streams, in case its server reports no usage."""
 
     def __init__(self, most: Usage, scale: Scale) -> None:

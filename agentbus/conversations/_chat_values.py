@@ -63,6 +63,8 @@ class Said:
         extra: The fields of an assistant message that agentbus does not know, such as signatures, as JSON.
         counted: The size of the request that an assistant message answers, in bytes and in the server's tokens.
         withheld: Whether a server refused this message. It stays in the session, but is not sent again.
+        native: For a hosted agent, the message in the format of its framework, as JSON.
+        native_turn: For a hosted agent, the id of the turn that ended with this message.
     """
 
     role: Role
@@ -73,6 +75,8 @@ class Said:
     extra: str = field(default="", compare=False, repr=False)
     counted: tuple[int, int] = field(default=(0, 0), compare=False, repr=False)
     withheld: bool = field(default=False, compare=False, repr=False)
+    native: str = field(default="", compare=False, repr=False)
+    native_turn: str = field(default="", compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,17 +79,9 @@ class Model(models.Model, HostedModel):
     ) -> None:
         if to is not None:
             _check_shared(to, {"name_or_function": name_or_function or None, **more})
-        if budget is not None and not isinstance(budget, Budget):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise DefinitionError(
-                f'Model: budget={shown(budget)} is not a Budget. Write budget=Budget("name", cents=500)'
-            )
+        check_budget("Model", budget, price)
         if budget is not None and budget.terms.unit != "calls":
             more.setdefault("longest", LONGEST)
-            if budget.terms.unit == "cents" and price is None:
-                raise DefinitionError(
-                    f"Model: {budget!r} is in cents, but the model has no price. Add price=(250, 1000), in cents "
-                    "per million tokens"
-                )
         super().__init__(name_or_function, **more)
         self.to = to
         self.budget = budget
@@ -257,6 +249,21 @@ async def _whole(
         async for _ in parts:
             pass
     return turn.answer
+
+
+def check_budget(owner: str, budget: object, price: Price | None) -> None:
+    """Raise `DefinitionError` unless the budget is None or can be charged at this price."""
+    if budget is None:
+        return
+    if not isinstance(budget, Budget):
+        raise DefinitionError(
+            f'{owner}: budget={shown(budget)} is not a Budget. Write budget=Budget("name", cents=500)'
+        )
+    if budget.terms.unit == "cents" and price is None:
+        raise DefinitionError(
+            f"{owner}: {budget!r} is in cents, but the model has no price. Add price=(250, 1000), in cents "
+            "per million tokens"
+        )
 
 
 def _check_shared(to: str, others: dict[str, Any]) -> None:

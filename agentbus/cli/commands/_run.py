@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from agentbus._subjects import check_name
-from agentbus.agents._agent import Agent, default_name
+from agentbus.agents._agent import Agent, default_name_of
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
@@ -168,7 +168,7 @@ def _named(found: Sequence[tuple[str, type[Agent] | Agent]], names: Sequence[str
     named: dict[str, type[Agent] | Agent] = {}
     for own, target in found:
         kind = target if isinstance(target, type) else type(target)
-        name = own or (waiting.pop(0) if waiting else "" if kind.named_after_node else default_name(kind))
+        name = own or (waiting.pop(0) if waiting else "" if kind.named_after_node else default_name_of(target))
         if name in named:
             called = repr(name) if name else "after their node"
             raise AgentExists(f"two agents are called {called}: write NAME=MODULE:AGENT, or give --name for each")

@@ -33,6 +33,8 @@ def encode(said: Iterable[Said], *, images: bool = False) -> bytes:
                 asked_bytes=each.counted[0],
                 asked_tokens=each.counted[1],
                 withheld=each.withheld,
+                native=each.native,
+                native_turn=each.native_turn,
             )
             for each in said
         ]
@@ -55,6 +57,8 @@ def decode(data: bytes, what: str) -> tuple[Said, ...]:
             extra=each.extra,
             counted=(each.asked_bytes, each.asked_tokens),
             withheld=each.withheld,
+            native=each.native,
+            native_turn=each.native_turn,
         )
         for each in read.said
     )

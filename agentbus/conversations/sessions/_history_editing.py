@@ -41,7 +41,7 @@ def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
         ConfigurationError: A result has no matching call.
     """
     waiting, found = open_calls(said), list[Said]()
-    for each in map(_valid, new):
+    for each in map(valid, new):
         if each.role != "tool":
             found += (Said("tool", NO_RESULT, call_id=call_id) for call_id in waiting)
             waiting = [call.id for call in each.calls]
@@ -56,7 +56,8 @@ def joined(said: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
     return tuple(found)
 
 
-def _valid(said: Said) -> Said:
+def valid(said: Said) -> Said:
+    """Return the message with valid Unicode in all its strings."""
     calls = tuple(Call(_text(call.id), _text(call.name), _text(call.arguments)) for call in said.calls)
     return replace(said, text=_text(said.text), calls=calls, call_id=_text(said.call_id))
 

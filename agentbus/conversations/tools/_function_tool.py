@@ -17,6 +17,7 @@ from ...runtime._call_metering import tool_call
 from ...runtime._executor import Executor
 from ...runtime._task_errors import let_go
 from .._chat_values import ToolDefinition
+from ._approval_gate import approved, is_async
 from ._approvals import discreet, wait_for
 from ._argument_schema import WrongArguments
 from ._results import FailureText, cut, has_secrets, placed, result_of, worded
@@ -82,10 +83,11 @@ class FunctionTool:
         if told.arguments.context:
             given[told.arguments.context] = ctx
         begin = partial(self.function, **given)
-        work = begin if _is_async(self.function) else partial(_in_thread, begin, ctx)
+        work = begin if is_async(self.function) else partial(_in_thread, begin, ctx)
         try:
             with tool_call(ctx, told.offer.name) as call:
-                result = result_of(await within(told.timeout_s, work, ctx, told.offer.name))
+                with approved(told):
+                    result = result_of(await within(told.timeout_s, work, ctx, told.offer.name))
                 call.content = {} if secret else {"arguments": arguments, "result": result}
             return result
         except ToolTimeout:
@@ -118,10 +120,6 @@ def as_tool(given: object) -> Tool:
     if inspect.isfunction(given) and hasattr(given, BRINGS):
         raise DefinitionError(f"tools: {given.__qualname__} is not bound to an agent. Write self.{given.__name__}")
     return FunctionTool(given, noted or described(given))
-
-
-def _is_async(function: Callable[..., Any]) -> bool:
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function))
 
 
 async def _in_thread(begin: Callable[[], Any], ctx: Context) -> Any:

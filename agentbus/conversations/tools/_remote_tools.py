@@ -12,6 +12,7 @@ from ...agents._context import Context
 from ...errors import AgentBusError, NoResponders, SchemaMismatch, said
 from ...messaging._serialization import clip, full_name
 from ...runtime._call_metering import call_elsewhere, tool_call
+from ...runtime._node import Node
 from ...transports._interface import Transport
 from .._chat_values import ToolDefinition
 from ._approvals import TURN, CallingTurn
@@ -111,21 +112,30 @@ async def find(ctx: Context, text: str = "") -> Sequence[AgentTool]:
     Raises:
         NotConnected, Closed, DeadlineExceeded: The search could not be sent.
     """
+    return await _find(ctx, ctx.me, text)
+
+
+async def find_from_node(node: Node, text: str = "") -> Sequence[AgentTool]:
+    """Like `find`, for code outside of an agent."""
+    return await _find(node, "", text)
+
+
+async def _find(ctx: Context | Node, me: str, text: str) -> Sequence[AgentTool]:
     agents: dict[str, tuple[ToolDefinition, float, list[str]]] = {}
-    for agent, found in sorted((await _ask(ctx, text)).items()):
+    for agent, found in sorted((await _ask(ctx, me, text)).items()):
         for offer, timeout_s in decode(found):
             same = agents.setdefault(repr((offer, timeout_s)), (offer, timeout_s, []))
             same[2].append(agent)
     return [AgentTool(offer, offer.name, tuple(names), timeout_s) for offer, timeout_s, names in agents.values()]
 
 
-async def _ask(ctx: Context, text: str) -> dict[str, FoundTools]:
+async def _ask(ctx: Context | Node, me: str, text: str) -> dict[str, FoundTools]:
     """The answers of all agents with tools, by their names."""
     known = _known.get(ctx.transport)
     awaited = {peer.id.name for peer in ctx.peers.alive() if full_name(FindTools) in peer.answers}
-    awaited = (awaited | (known or set())) - {ctx.me}
+    awaited = (awaited | (known or set())) - {me}
     found: dict[str, FoundTools] = {}
-    now_s = ctx.now()
+    now_s = asyncio.get_running_loop().time()
     new_s, known_s = now_s + (FIRST_S if known is None else NEW_S), now_s + KNOWN_S
     async with ctx.stream_all(FindTools(text=text), FoundTools, timeout_s=2 * KNOWN_S) as answers:
         while True:
@@ -136,5 +146,5 @@ async def _ask(ctx: Context, text: str) -> dict[str, FoundTools]:
                 break
             found[agent] = part
     _known[ctx.transport] = set(found)
-    found.pop(ctx.me, None)
+    found.pop(me, None)
     return found

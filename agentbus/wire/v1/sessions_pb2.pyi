@@ -48,7 +48,7 @@ class SessionHistory(_message.Message):
         data: bytes
         def __init__(self, media_type: _Optional[str] = ..., cid: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
     class Said(_message.Message):
-        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld")
+        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld", "native", "native_turn")
         ROLE_FIELD_NUMBER: _ClassVar[int]
         TEXT_FIELD_NUMBER: _ClassVar[int]
         CALLS_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,8 @@ class SessionHistory(_message.Message):
         ASKED_BYTES_FIELD_NUMBER: _ClassVar[int]
         ASKED_TOKENS_FIELD_NUMBER: _ClassVar[int]
         WITHHELD_FIELD_NUMBER: _ClassVar[int]
+        NATIVE_FIELD_NUMBER: _ClassVar[int]
+        NATIVE_TURN_FIELD_NUMBER: _ClassVar[int]
         role: str
         text: str
         calls: _containers.RepeatedCompositeFieldContainer[SessionHistory.Call]
@@ -67,7 +69,9 @@ class SessionHistory(_message.Message):
         asked_bytes: int
         asked_tokens: int
         withheld: bool
-        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ...) -> None: ...
+        native: str
+        native_turn: str
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ..., native: _Optional[str] = ..., native_turn: _Optional[str] = ...) -> None: ...
     SAID_FIELD_NUMBER: _ClassVar[int]
     said: _containers.RepeatedCompositeFieldContainer[SessionHistory.Said]
     def __init__(self, said: _Optional[_Iterable[_Union[SessionHistory.Said, _Mapping]]] = ...) -> None: ...

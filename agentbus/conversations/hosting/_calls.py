@@ -1,0 +1,146 @@
+"""Charges and records the model calls and tool calls that another framework makes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any, Self
+
+from ...agents._context import Context
+from ...errors import AgentBusError, ModelFailed, ModelRefused, ModelUnavailable, said
+from ...messaging._serialization import clip
+from ...runtime._call_metering import model_call, tool_call
+from .._activity_records import act
+from .._budgeted_calls import UsageMeter
+from .._chat_values import AnswerProgress, Scale, ToolDefinition, Usage
+from .._codec import Part
+from ..budgets import Budget, Price, reserve
+from ..models._dialect import LONGEST
+from ..tools._results import SECRET, cut, has_secrets
+
+
+@dataclass(slots=True)
+class TurnCosts:
+    """How the model calls of one turn are charged, and what became of them."""
+
+    budget: Budget | None
+    price: Price | None
+    longest: int
+    tokens: int = 0
+    failures: list[BaseException] = field(default_factory=list[BaseException])
+
+    def model_error(self, error: BaseException) -> ModelFailed | None:
+        """Return the agentbus error for a framework's error if a model call has raised it."""
+        if isinstance(error, AgentBusError) or not any(each in self.failures for each in causes(error)):
+            return None
+        status = getattr(error, "status_code", None)
+        refused = isinstance(status, int) and 400 <= status < 500 and status not in (408, 429)
+        return (ModelRefused if refused else ModelUnavailable)(f"{type(error).__name__}: {clip(said(error), 2000)}")
+
+
+class FrameworkCall:
+    """An asynchronous context manager around one call of a framework."""
+
+    _block: AbstractAsyncContextManager[None]
+
+    async def __aenter__(self) -> Self:
+        await self._block.__aenter__()
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await self._block.__aexit__(*error)
+
+
+class ModelCall(FrameworkCall):
+    """One call of a model. Create it with `HostedTurn.model_call`, and make the call inside ``async with``.
+
+    Entering reserves the maximum cost in all budgets, or raises `BudgetExceeded`. Leaving charges the usage, and
+    records the call for ``agentbus why`` and the audit log.
+
+    Attributes:
+        longest: The maximum tokens to request from the model, or 0 for no limit. It is final inside the block.
+    """
+
+    def __init__(self, ctx: Context, session: str, costs: TurnCosts, name: str, size: int, longest: int) -> None:
+        self._name = name
+        self.longest = min(filter(None, (longest, costs.longest)), default=0)
+        self._most = Usage(size, self.longest or LONGEST)
+        self._meter = UsageMeter(self._most, Scale())
+        self._block = self._charged(ctx, session, costs)
+
+    @property
+    def chunks(self) -> int:
+        """The number of chunks that `count` has received."""
+        return self._meter.chunks
+
+    def count(self, size: int) -> None:
+        """Report a chunk of `size` bytes. The chunks are charged if the call ends without a report of its usage."""
+        self._meter.count(AnswerProgress(size))
+
+    def used(self, asked: int, answered: int) -> None:
+        """Report the server's count of input tokens and output tokens. Two zeros mean that there is no count."""
+        if asked or answered:
+            self._meter.count(Usage(asked, answered))
+
+    @asynccontextmanager
+    async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None, None]:
+        meter = self._meter
+        with act(ctx, "asks its model") as facts:
+            async with reserve(ctx, costs.budget, most=self._most, price=costs.price, session=session) as spending:
+                self.longest = self._most.answered if spending.metered else self.longest
+                try:
+                    with model_call(ctx, self._name, costs.price) as measured:
+                        yield
+                        if meter.usage is not None:
+                            measured.used(meter.usage.asked, meter.usage.answered)
+                except BaseException as error:
+                    costs.failures.append(error)
+                    stopped = not isinstance(error, Exception)
+                    was_read = stopped or meter.chunks or any(isinstance(each, TimeoutError) for each in causes(error))
+                    spending.used(meter.usage or (meter.estimate() if was_read else Usage(0, 0)))
+                    raise
+                spending.used(meter.usage or meter.bound())
+                if meter.usage is not None:
+                    facts["tokens"] = f"{meter.usage.asked} + {meter.usage.answered}"
+                    costs.tokens += meter.usage.asked + meter.usage.answered
+
+
+class ToolCall(FrameworkCall):
+    """One call of a framework's own tool. Create it with `HostedTurn.tool_call`, and call the tool in ``async with``.
+
+    Entering reports the tool to the caller. Leaving records the call for ``agentbus why`` and the audit log.
+
+    Attributes:
+        result: Set this to the result of the tool.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        send: Callable[[Part], Awaitable[None]],
+        name: str,
+        arguments: str,
+        schema: Mapping[str, Any] | None,
+    ) -> None:
+        self.result: object = None
+        self._secret = schema is None or has_secrets(ToolDefinition(name, "", schema))
+        self._block = self._recorded(ctx, send, name, arguments)
+
+    @asynccontextmanager
+    async def _recorded(
+        self, ctx: Context, send: Callable[[Part], Awaitable[None]], name: str, arguments: str
+    ) -> AsyncGenerator[None, None]:
+        await send(Part(tool=name))
+        with act(ctx, f"calls {name}", arguments=SECRET if self._secret else cut(arguments)) as facts:
+            with tool_call(ctx, name):
+                yield
+            facts["result"] = SECRET if self._secret else cut(str(self.result))
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and up to 15 errors that led to it."""
+    for _ in range(16):
+        if error is not None:
+            yield error
+            error = error.__cause__ or error.__context__

@@ -1,0 +1,326 @@
+"""`HostedTurn`, through which an adapter uses the bus, and `Adapter`, the base class of adapters.
+
+A framework runs in tasks and threads of its own, while the reply is a generator. `streamed` connects them with a queue.
+Each sender waits until its chunk has been yielded, because a durable turn counts the chunks between its steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import aclosing, suppress
+from contextvars import ContextVar
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, ClassVar, TypeVar
+
+from ...approvals import asks_for
+from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, said
+from ...messaging._serialization import clip
+from ...runtime._task_errors import let_go
+from ...storage.turns import step_in_pieces
+from ...storage.turns._context import TurnContext
+from .._chat_values import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
+from .._codec import Part
+from .._remote_errors import own_errors
+from ..models._overflow import overflow_of
+from ..sessions import Session
+from ..tools import Toolbox
+from ..tools._approval_gate import GATE
+from ..tools._approvals import discreet, lasting, together, wait_for
+from ..tools._results import has_secrets, whole_text_of
+from ..tools._tool_spec import ToolSpec
+from ._calls import FrameworkCall, ModelCall, ToolCall, TurnCosts
+from ._history import NativeHistory, StoredMessage, encodings
+
+T = TypeVar("T")
+
+STOP_S = 3.0
+"""Seconds that a framework has to stop after its cancellation."""
+
+CURRENT: ContextVar[HostedTurn | None] = ContextVar("agentbus_hosted_turn", default=None)
+_chunks: ContextVar[asyncio.Queue[Part | None]] = ContextVar("agentbus_hosted_chunks")
+
+
+class Adapter(ABC):
+    """Runs the agent of one framework. Pass an instance of your subclass to `Hosted`.
+
+    Attributes:
+        framework: The name of the framework. It is stored with each history, so it must not change.
+        durable: Whether `run` makes every model call and tool call in a `HostedTurn.step`.
+    """
+
+    framework: ClassVar[str]
+    durable: ClassVar[bool] = False
+
+    @abstractmethod
+    async def run(self, turn: HostedTurn) -> None:
+        """Answer one question, and store the history. The task is cancelled when the caller leaves."""
+
+
+class HostedTurn:
+    """One question to a hosted agent. `Hosted` creates it, and passes it to `Adapter.run`.
+
+    Attributes:
+        ctx: The context of the request.
+        session: The name of the session.
+        durable: Whether steps are recorded.
+        text: The question.
+        images: The attachments of the question.
+        deps: The result of the `deps` function, or None.
+        tools: The tools of other agents that the searches have found.
+    """
+
+    def __init__(self, session: Session, history: NativeHistory, costs: TurnCosts, box: Toolbox) -> None:
+        self.ctx = session.ctx
+        self.session = session.name
+        self.durable = isinstance(self.ctx, TurnContext)
+        self.text = ""
+        self.images: Sequence[Image] = ()
+        self.deps: Any = None
+        self.tools: Sequence[ToolDefinition] = box.offers
+        self._history = history
+        self._costs = costs
+        self._box = box
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._open: dict[object, Future[BaseException | None]] = {}
+        self._begun = self._ended = False
+        self._answers_refusal: Callable[[ToolSpec], bool] = lambda _: False
+
+    def history(self, parse: Callable[[list[Any], Any], T]) -> T:
+        """Return ``parse(messages, state)`` for the values that `save` has stored.
+
+        Raises:
+            CheckpointInvalid: `parse` has raised, or another framework has stored the history.
+        """
+        try:
+            return parse(*self._history.read())
+        except Exception as error:
+            raise CheckpointInvalid(
+                f"the history of session {self.session!r} cannot be read ({type(error).__name__}: "
+                f"{clip(said(error), 300)}). It is unchanged. Use the version of the framework that stored it, use "
+                f"another session, or delete it with `agentbus session rm {self.ctx.me} SESSION`"
+            ) from error
+
+    async def save(self, messages: Sequence[StoredMessage], state: Any = None) -> None:
+        """Store the whole history, and any other state as JSON values. At the limit, the oldest turns are dropped."""
+        with own_errors():
+            await self.ctx.step("store messages", self._history.store, messages, state)
+
+    async def say(self, output: object) -> None:
+        """Send the next chunk of the answer. A value that is not a string is sent as JSON."""
+        if text := whole_text_of(output):
+            await self._send(Part(text=text.encode("utf-8", "replace").decode()))
+
+    def model_call(self, request: str, longest: int | None = None, name: str = "") -> ModelCall:
+        """Return the context manager for one model call.
+
+        Args:
+            request: The instructions, messages and tools in any text form. Budgets reserve one token for each byte.
+            longest: The framework's own limit for the tokens of the answer.
+            name: The name of the model, for metrics.
+        """
+        size = bytes_of(request) + 4 * AROUND
+        for image in self._history.images:
+            data = next((data for _, data in encodings(image) if data in request), None)
+            size += 0 if data is None else IMAGE - len(data)
+        return ModelCall(self.ctx, self.session, self._costs, name or "model", max(size, AROUND), longest or 0)
+
+    def tool_call(self, name: str, arguments: str, schema: Mapping[str, Any] | None) -> ToolCall:
+        """Return the context manager for one call of the framework's own tool.
+
+        The arguments and the result are not recorded if the JSON Schema is unknown or has a secret argument.
+        """
+        return ToolCall(self.ctx, self._send, name, arguments, schema)
+
+    async def call_tool(self, name: str, arguments: str | Mapping[str, Any]) -> str:
+        """Call one of `tools` over the bus. Return its result, or the reason for its failure, as text for the model."""
+        return await self._call(self._box, name, arguments)
+
+    async def step(self, name: str, work: Callable[[], Awaitable[Any]], *, again: str = "") -> Any:
+        """Run `work`, which returns JSON values. A durable turn records the result and the chunks, and replays them.
+
+        Args:
+            name: The name of the step, as for `Context.step`.
+            work: Makes one model call or tool call.
+            again: The text to send first if a process has died during this step.
+        """
+        if not self.durable:
+            return await work()
+        results: list[Any] = []
+
+        async def run() -> None:
+            results.append(await work())
+
+        async def recorded() -> AsyncGenerator[Any, None]:
+            async with aclosing(streamed(run)) as parts:
+                async for part in parts:
+                    yield part.text or {"tool": part.tool, "waits_for": part.waits_for}
+            yield results
+
+        try:
+            async with aclosing(step_in_pieces(self.ctx, name, recorded, again=again)) as pieces:
+                async for piece in pieces:
+                    if isinstance(piece, list):
+                        results = piece  # pyright: ignore[reportUnknownVariableType]
+                    elif piece:
+                        await self._send(Part(text=piece) if isinstance(piece, str) else Part(**piece))
+        except HandlerFailed as error:
+            raise error.__cause__ or error from None  # the framework needs its own exception
+        return results[0]
+
+    def begin(self, key: object, call: ModelCall | ToolCall) -> Future[None]:
+        """Enter a call for a framework that reports its calls through callbacks. Any thread may call this method.
+
+        Wait for the returned future before the call is made. Calls without an `end` are closed with the turn.
+        """
+        entered, ended = Future[None](), self._open.setdefault(key, Future())
+        entered.set_running_or_notify_cancel()
+        held = self._submit(partial(_hold, call, entered, ended))
+        held.add_done_callback(lambda _: entered.done() or entered.set_exception(_error_of(held)))
+        return entered
+
+    def end(self, key: object, error: BaseException | None = None) -> None:
+        """Leave the call that `begin` has entered under this key, if there is one. Any thread may call this method."""
+        if (ended := self._open.pop(key, None)) and ended.set_running_or_notify_cancel():
+            ended.set_result(error)
+            self._costs.failures += [error] if error else []
+
+    async def _run(self, adapter: Adapter) -> None:
+        CURRENT.set(self)
+        GATE.set(self._gate)
+        while True:
+            try:
+                await adapter.run(self)
+                return
+            except Exception as error:
+                if (failure := self._costs.model_error(error)) is None:
+                    raise
+                if self._begun or overflow_of(str(error)) is None or not self._history.shorten():
+                    raise failure from error
+
+    async def _close(self) -> None:
+        """Cancel the remaining work of the turn. A call that has ended still settles its actual cost."""
+        self._ended = True
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _send(self, part: Part) -> None:
+        self._begun = True
+        queue = _chunks.get()
+        queue.put_nowait(part)
+        await queue.join()
+
+    def _in_loop(self) -> bool:
+        return threading.get_ident() == self._thread
+
+    def _check_running(self) -> None:
+        if self._ended:
+            raise Refused(f"the turn of agent {self.ctx.me!r} has ended, so it cannot make further calls")
+
+    def _submit(self, work: Callable[[], Awaitable[T]]) -> Future[T]:
+        """Run `work` in the node's event loop until the turn ends."""
+
+        async def tracked() -> T:
+            self._check_running()
+            task = asyncio.current_task()
+            assert task is not None
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+            return await work()
+
+        self._check_running()
+        return asyncio.run_coroutine_threadsafe(tracked(), self._loop)
+
+    async def _call(self, box: Toolbox, name: str, arguments: str | Mapping[str, Any]) -> str:
+        await self._send(Part(tool=name))
+        written = arguments if isinstance(arguments, str) else json.dumps(arguments)
+        return await self._reporting_waits(box.call(Call("", name, written), self.ctx))
+
+    async def _reporting_waits(self, work: Coroutine[Any, Any, Any]) -> Any:
+        async with aclosing(together(lasting(self.session, self.ctx), [work])) as pieces:
+            async for piece in pieces:
+                if not isinstance(piece, str):
+                    return piece[0]
+                await self._send(Part(waits_for=piece))
+        return None
+
+    def _gate(self, tool: ToolSpec, arguments: Mapping[str, Any], blocks: bool) -> Future[str | None]:
+        """See `Gate`."""
+        assert tool.approval is not None
+        name, answers = tool.offer.name, self._answers_refusal(tool)
+        rule = discreet(tool.approval) if has_secrets(tool.offer) else tool.approval
+
+        async def approve() -> str | None:
+            try:
+                return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
+            except (AgentBusError, ValueError) as error:
+                text = f"{name} was not called: {clip(said(error), 2000)}"
+                if answers:
+                    return text
+                raise Refused(text) from error
+
+        if not (blocks and self._in_loop()):
+            return self._submit(approve)
+        if asks_for(rule.when, SimpleNamespace(**arguments), self.ctx.log.bind(tool=name)):
+            raise ConfigurationError(
+                f"{name} needs an approval, and cannot wait for it in the event loop. Make it `async def`, or call it "
+                "with asyncio.to_thread"
+            )
+        passed = Future[str | None]()
+        passed.set_result(None)
+        return passed
+
+
+def paused(how: str) -> ConfigurationError:
+    """Return the error for a run that a framework has paused to ask a person."""
+    return ConfigurationError(
+        f"the agent has paused at {how}, but a hosted run cannot be resumed. Use @tool(approval=...) to wait for a "
+        "person. The session is unchanged"
+    )
+
+
+async def streamed(work: Callable[[], Coroutine[Any, Any, None]]) -> AsyncGenerator[Part, None]:
+    """Run `work` in a task, and yield the chunks that it sends. Closing the generator cancels the task."""
+    queue: asyncio.Queue[Part | None] = asyncio.Queue()
+
+    async def run() -> None:
+        _chunks.set(queue)
+        await work()
+
+    task = asyncio.create_task(run(), name="hosted agent")
+    task.add_done_callback(lambda _: queue.put_nowait(None))
+    try:
+        while (part := await queue.get()) is not None:
+            yield part
+            queue.task_done()
+        task.result()
+    finally:
+        if task.cancel():
+            await asyncio.wait({task}, timeout=STOP_S)
+        if not task.done():
+            let_go(task)
+        elif not task.cancelled():
+            task.exception()  # otherwise asyncio logs that it was never retrieved
+
+
+async def _hold(call: FrameworkCall, entered: Future[None], ended: Future[BaseException | None]) -> None:
+    await call.__aenter__()
+    entered.set_result(None)
+    error: BaseException | None = asyncio.CancelledError()
+    with suppress(asyncio.CancelledError):
+        await asyncio.wrap_future(ended)
+    if ended.done() and not ended.cancelled():
+        error = ended.result()
+    await call.__aexit__(error and type(error), error, None)
+
+
+def _error_of(held: Future[None]) -> BaseException:
+    return (None if held.cancelled() else held.exception()) or Refused("the turn has ended before the call started")
