@@ -1,4 +1,4 @@
-"""Charts on paper, and the page that shows them, for the examples that learn. Pure."""
+"""Charts and an HTML page for the federated learning examples."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ Range = tuple[float, float]
 
 
 class Chart:
-    """A chart somewhere on a paper.
+    """A rectangular chart on a canvas.
 
     Args:
-        paper: gets it.
-        across, down: where it is: left and right, top and bottom.
-        x, y: the least and the greatest value there.
+        paper: the canvas to draw on.
+        across, down: the left and right edges, and the top and bottom edges.
+        x, y: the minimum and maximum of each axis.
     """
 
     def __init__(self, paper: Paper, across: Range, down: Range, x: Range, y: Range) -> None:
@@ -26,17 +26,17 @@ class Chart:
         self._across, self._down, self._x, self._y = across, down, x, y
 
     def at(self, x: float, y: float) -> Point:
-        """Where a value is."""
+        """Convert a value to canvas coordinates."""
         (left, right), (top, bottom) = self._across, self._down
         share = (x - self._x[0]) / (self._x[1] - self._x[0]), (y - self._y[0]) / (self._y[1] - self._y[0])
         return left + (right - left) * share[0], bottom - (bottom - top) * share[1]
 
     def title(self, words: str) -> None:
-        """Writes above it."""
+        """Write a title above the chart."""
         self.paper.text(self._across[0], self._down[0] - 12, words, bold=True)
 
     def columns(self, marks: Iterable[float], label: str, form: str = "g") -> None:
-        """Lines from top to bottom, with their values, and what these are."""
+        """Draw vertical grid lines with their values, and label the axis."""
         for mark in marks:
             x, _ = self.at(mark, self._y[0])
             self.paper.line((x, self._down[0]), (x, self._down[1]))
@@ -44,22 +44,22 @@ class Chart:
         self.paper.text(sum(self._across) / 2, self._down[1] + 36, label, anchor="middle", fill=FAINT)
 
     def rows(self, marks: Iterable[float], form: str = ".0%") -> None:
-        """Lines from left to right, with their values."""
+        """Draw horizontal grid lines with their values."""
         for mark in marks:
             _, y = self.at(self._x[0], mark)
             self.paper.line((self._across[0], y), (self._across[1], y))
             self.paper.text(self._across[0] - 8, y + 4, f"{mark:{form}}", anchor="end", fill=FAINT, size=11)
 
     def curve(self, values: Sequence[float], colour: str, *, dash: str = "", width: float = 2.0) -> None:
-        """A value for each round, from 1."""
+        """Draw a curve with one value per round, starting at round 1."""
         self.paper.curve([self.at(x, y) for x, y in enumerate(values, 1)], colour, dash=dash, width=width)
 
     def band(self, low: Sequence[float], high: Sequence[float], colour: str) -> None:
-        """What is between two curves."""
+        """Fill the area between two curves."""
         edge = [*enumerate(low, 1), *reversed([*enumerate(high, 1)])]
         self.paper.area([self.at(x, y) for x, y in edge], colour, opacity=0.2)
 
 
 def page(title: str, about: str, picture: str) -> str:
-    """A page that needs no other file."""
+    """Return a self-contained HTML page."""
     return html_page(title, f"<p>{escape(about)}</p>\n{picture}")

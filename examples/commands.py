@@ -1,4 +1,4 @@
-"""The command line of the examples that learn: the options they share, and how they end."""
+"""Options and exit handling that the federated learning examples share."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from .charts import page
 
 
 def parser(example: ModuleType) -> argparse.ArgumentParser:
-    """The options of an example, whose docstring is the help text: the broker, and the file of the plot."""
+    """Create a parser with the options for the broker and the plot. The example's docstring is the help text."""
     name = example.__name__.rpartition(".")[2]
     found = argparse.ArgumentParser(
         prog=f"python -m {example.__name__}",
@@ -33,25 +33,25 @@ def parser(example: ModuleType) -> argparse.ArgumentParser:
         type=_writable,
         metavar="FILE",
         default=f"{name}.html",
-        help=f"the plot, a page; the picture alone if FILE ends with .svg (default {name}.html)",
+        help=f"file for the plot, as HTML or .svg (default {name}.html)",
     )
     return found
 
 
 def screen() -> Console:
-    """Where an example prints."""
+    """Return the console for an example's output."""
     configure("warning")
     return Console(width=None if sys.stdout.isatty() else 140)
 
 
 def write(path: Path, title: str, about: str, picture: str, console: Console) -> None:
-    """Writes the plot, and says where it is."""
+    """Write the plot, and print its path."""
     path.write_text(picture if path.suffix == ".svg" else page(title, about, picture), "utf-8")
     console.print(f"plot: {path}", highlight=False, soft_wrap=True)
 
 
 def finish(work: Coroutine[Any, Any, None]) -> int:
-    """Runs an example to its end; returns the exit status."""
+    """Run an example to completion, and return the exit status."""
     try:
         asyncio.run(work)
     except KeyboardInterrupt:

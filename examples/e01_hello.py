@@ -1,9 +1,10 @@
-"""Hello: an agent is a class, and a method becomes something that others can ask.
+"""A first agent, which answers a request.
 
-`@rpc(HelloRequest, HelloReply)` says: I answer a `HelloRequest` with a `HelloReply`. Both are protobuf messages, from
-protos/examples/hello/v1/hello.proto. A `Node` is a connection that hosts agents; it can ask as well.
+`@rpc(HelloRequest, HelloReply)` marks a method that takes a `HelloRequest` and returns a `HelloReply`. Both types are
+protobuf messages from protos/examples/hello/v1/hello.proto. A `Node` is a connection to the broker. It can host agents
+and send requests.
 
-Host the agent on its own and ask it from another shell::
+You can also host the agent by itself, and call it from another shell::
 
     agentbus run examples.e01_hello:Greeter
     agentbus call greeter HelloRequest '{"name": "world"}' --import examples.hello.v1.hello_pb2
@@ -11,25 +12,31 @@ Host the agent on its own and ask it from another shell::
 
 from __future__ import annotations
 
+import sys
+from pathlib import Path
+
 from agentbus import Agent, Context, Node, rpc
 
-from .hello.v1.hello_pb2 import HelloReply, HelloRequest
-from .starting import start
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.hello.v1.hello_pb2 import HelloReply, HelloRequest
+from examples.starting import start
 
 
 class Greeter(Agent):
-    """Greets whoever asks."""
+    """Greets its callers."""
 
     @rpc(HelloRequest, HelloReply)
     async def greet(self, request: HelloRequest, ctx: Context) -> HelloReply:
-        """Returns the greeting; what is returned is the reply."""
+        """The return value is sent as the reply."""
         return HelloReply(text=f"Hello, {request.name}! I am {ctx.me}, you are {ctx.sender}.")
 
 
 async def main(url: str | None) -> None:
-    """Two nodes on one broker: one hosts the greeter, the other asks it. They could be on two machines."""
+    """Host the greeter on one node, and call it from another. The nodes could be on different machines."""
     async with Node(url, realm="e01", agents=[Greeter()]), Node(url, realm="e01", name="visitor") as visitor:
-        # Whom: the agent's name, by default its class's. What: the pair of types that Greeter.greet is.
+        # `Greeter.greet` gives the request and reply types. An agent's default name comes from its class.
         reply = await visitor.request(Greeter.greet, HelloRequest(name="world"), to="greeter")
         print(reply.text)
 

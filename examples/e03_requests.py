@@ -1,30 +1,36 @@
-"""Requests: ask one agent by name, ask any that answers, or ask all of them; and what can go wrong.
+"""Send requests to one agent by name, to any agent, and to all agents, and handle their errors.
 
-Every request has a deadline (5 s unless `timeout_s` says otherwise), and every failure is a typed error that says
-whether trying again can help. An agent that must decline raises `Refused`; any other exception in a handler reaches
-the requester as `HandlerFailed`.
+Every request has a deadline. A handler gets 5 s unless you set `timeout_s`. Every failure is a typed error whose
+`retryable` attribute says whether a retry can help. A handler declines a request by raising `Refused`. Exceptions that
+do not come from agentbus reach the caller as `HandlerFailed`.
 """
 
 from __future__ import annotations
 
+import sys
+from pathlib import Path
+
 from agentbus import Agent, AgentBusError, Context, Node, Refused, rpc
 
-from .climate import Thermostat
-from .climate.v1.climate_pb2 import TargetReply, TargetRequest
-from .starting import start
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.climate import Thermostat
+from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
+from examples.starting import start
 
 
 class Frozen(Agent):
-    """Answers the same type, by saying no."""
+    """Handles the same request type as a thermostat, but always refuses."""
 
     @rpc(TargetRequest, TargetReply)
     async def tell_target(self, request: TargetRequest, ctx: Context) -> TargetReply:
-        """Declines."""
+        """Refuse the request."""
         raise Refused("my dial is frozen")
 
 
 async def main(url: str | None) -> None:
-    """Three thermostats that answer, and one that doesn't."""
+    """Call three thermostats that reply, and one that refuses."""
     targets = {"hall": 21.0, "cellar": 14.0, "attic": 17.5}
     agents = {"porch": Frozen(), **{name: Thermostat(target) for name, target in targets.items()}}
     async with Node(url, realm="e03", agents=agents), Node(url, realm="e03") as node:
@@ -33,7 +39,7 @@ async def main(url: str | None) -> None:
 
         everyone = await node.gather(
             TargetRequest(), TargetReply, at_least=3, timeout_s=0.5
-        )  # waits for whoever is there
+        )  # collects replies until the timeout
         for reply in sorted(everyone, key=lambda reply: reply.sender):
             print(f"gather: {reply.sender} says {reply.message.celsius:g}")
         for sender, error in everyone.failures.items():
@@ -50,7 +56,7 @@ async def main(url: str | None) -> None:
 
 
 async def ask_any(node: Node, targets: set[float]) -> None:
-    """Without `to=` one agent of those that answer the type is asked; the broker chooses, here perhaps the porch."""
+    """Without `to=`, the broker picks any agent that handles the type, which may be the frozen one."""
     while True:
         try:
             anyone = await node.request(TargetRequest(), TargetReply)

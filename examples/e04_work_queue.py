@@ -1,19 +1,24 @@
-"""A work queue: several workers share the jobs, and each job goes to one of them.
+"""A work queue, in which each job goes to one of several workers.
 
-``@on(Job, queue="workers")`` makes the listeners of that name one group: the broker hands each message to one member,
-wherever it runs. Add workers by starting more. A burst of events travels together, and a group gets what travels
-together as one; ``spread=True`` sends each job on its own, so that all members get their share of the burst.
+``@on(Job, queue="workers")`` puts the subscribers into a queue group. The broker gives each message to one member, on
+any node, so you add capacity by starting more workers. A burst of events normally travels as one batch to one member.
+``spread=True`` sends each job separately, so that all members share the burst.
 """
 
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import Counter
+from pathlib import Path
 
 from agentbus import Agent, Context, Node, on
 
-from .starting import start
-from .work.v1.work_pb2 import Job, Result
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.starting import start
+from examples.work.v1.work_pb2 import Job, Result
 
 JOBS = 60
 
@@ -23,13 +28,13 @@ class Worker(Agent):
 
     @on(Job, queue="workers")
     async def work(self, job: Job, ctx: Context) -> None:
-        """Does one job, and tells whoever wants to know."""
-        await asyncio.sleep(0.005)  # an agent that waits leaves the others running
+        """Do one job, and publish the result."""
+        await asyncio.sleep(0.005)  # other agents run during the await
         await ctx.publish(Result(number=job.number, value=job.number**2, worker=ctx.me))
 
 
 class Boss(Agent):
-    """Counts what has been done."""
+    """Collects the results."""
 
     def __init__(self) -> None:
         self.results: list[Result] = []
@@ -37,14 +42,14 @@ class Boss(Agent):
 
     @on(Result)
     async def note(self, result: Result, ctx: Context) -> None:
-        """Notes a result; with the last one the work is done."""
+        """Record a result, and signal when all results have arrived."""
         self.results.append(result)
         if len(self.results) == JOBS:
             self.done.set()
 
 
 async def main(url: str | None) -> None:
-    """A boss on one node, two workers on each of two others."""
+    """Run the boss on one node, and four workers on two other nodes."""
     boss = Boss()
     workers = [{f"worker-{n}": Worker() for n in pair} for pair in ((1, 2), (3, 4))]
     async with (

@@ -1,11 +1,11 @@
-"""Durable orders: a worker is killed in the middle of its work, and every order is done all the same.
+"""Durable events: a worker is killed in the middle of an order, and every order is still completed.
 
-``publish(order, durable=True)`` returns when NATS JetStream has stored the order. ``@on(Order, durable="till")``
-hears the stored orders: each is handed to one member of that name, acknowledged when the handler returns, and handed to
-another if no acknowledgement comes within `ack_wait_s`. So each is handled *at least* once: a worker that is killed
-between doing and acknowledging leaves work that will be done again. Whoever must count once counts by number.
+``publish(order, durable=True)`` returns after NATS JetStream has stored the order. ``@on(Order, durable="till")``
+receives the stored orders. Each order goes to one worker, and is acknowledged when the handler returns. If that worker
+stops responding for `ack_wait_s`, another worker gets the order. Each order is therefore handled *at least* once. A
+worker that is killed just before the acknowledgement causes a duplicate, so the receiver counts orders by number.
 
-This program starts a worker in a process of its own, kills it with SIGKILL while it is at work, and starts another.
+This program starts a worker in a separate process, kills the worker with SIGKILL, and starts another.
 """
 
 from __future__ import annotations
@@ -15,11 +15,15 @@ import asyncio
 import secrets
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 from agentbus import Agent, Context, Node, on
 from agentbus.observability import configure
 
-from .orders.v1.orders_pb2 import Begun, Done, Order
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.orders.v1.orders_pb2 import Begun, Done, Order
 
 REALM = "e05"
 ORDERS = 20
@@ -28,11 +32,11 @@ FATAL = 7
 
 
 class Clerk(Agent):
-    """Handles orders, 0.1 s each."""
+    """Handles each order in 0.1 s."""
 
     @on(Order, durable="till", ack_wait_s=1.0)
     async def handle(self, order: Order, ctx: Context) -> None:
-        """Returns when the order is done: that acknowledges it."""
+        """Complete the order. Returning from the handler acknowledges the event."""
         attempt = ctx.delivery.attempt if ctx.delivery else 1
         await ctx.publish(Begun(run=order.run, number=order.number, attempt=attempt))
         await asyncio.sleep(0.1)
@@ -41,7 +45,7 @@ class Clerk(Agent):
 
 
 class Ledger(Agent):
-    """Counts the orders of this run that are done, each once."""
+    """Counts each completed order of this run once."""
 
     def __init__(self, this_run: str) -> None:
         self.run = this_run
@@ -51,13 +55,13 @@ class Ledger(Agent):
 
     @on(Begun)
     async def begun(self, begun: Begun, ctx: Context) -> None:
-        """Waits for the order at which to strike."""
+        """Signal when the worker starts the order during which it will be killed."""
         if begun.run == self.run and begun.number == FATAL:
             self.fatal_begun.set()
 
     @on(Done, durable="ledger")
     async def note(self, done: Done, ctx: Context) -> None:
-        """Notes an order by its number, so that one done twice counts once."""
+        """Record an order by its number, so that a duplicate counts once."""
         if done.run == self.run:
             self.done.setdefault(done.number, done)
             if len(self.done) == ORDERS:
@@ -65,15 +69,13 @@ class Ledger(Agent):
 
 
 async def start_clerk(name: str, url: str | None) -> asyncio.subprocess.Process:
-    """A clerk in a process of its own: this module again, as ``--clerk NAME``."""
+    """Start a clerk in a new process, by running this module with ``--clerk NAME``."""
     where = ["--url", url] if url else []
-    return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "examples.e05_durable_orders", "--clerk", name, *where
-    )
+    return await asyncio.create_subprocess_exec(sys.executable, __file__, "--clerk", name, *where)
 
 
 async def main(url: str | None) -> None:
-    """Orders, a clerk, a crash, another clerk, and the count."""
+    """Store the orders, kill the first clerk, start a second clerk, and count the results."""
     ledger = Ledger(secrets.token_hex(4))
     clerks: list[asyncio.subprocess.Process] = []
     try:
@@ -100,7 +102,7 @@ async def main(url: str | None) -> None:
 
 
 def start() -> None:
-    """Runs the example, or with ``--clerk`` one of its processes."""
+    """Run the example, or run one clerk if ``--clerk`` is given."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--url", help="the broker (default: AGENTBUS_URL, or else the embedded nats-server)")
     parser.add_argument("--clerk", metavar="NAME", help=argparse.SUPPRESS)
@@ -113,7 +115,7 @@ def start() -> None:
 
 
 async def host_clerk(name: str, url: str | None) -> None:
-    """Hosts one clerk until SIGTERM."""
+    """Host one clerk until SIGTERM."""
     async with Node(url, realm=REALM, agents={name: Clerk()}) as node:
         await node.run()
 

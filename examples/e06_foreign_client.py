@@ -1,15 +1,17 @@
-"""A foreign client: a program that knows NATS but nothing of agentbus finds an agent and calls it.
+"""A plain NATS client finds an agent and calls it, without using agentbus.
 
-Every agent is a NATS micro service (ADR-32): it answers ``$SRV.INFO`` in JSON, with the subject of each `@rpc` and its
-types. A request is the protobuf message itself, or JSON with the header ``Content-Type: application/json``; the reply
-comes in the same form. Errors come in the headers ``Nats-Service-Error`` and ``Nats-Service-Error-Code``. So a client
-in any language needs its NATS library and the .proto file; this one is nats-py.
+Every agent is a NATS micro service (ADR-32). It replies to ``$SRV.INFO`` with JSON that lists the subject and the types
+of each `@rpc`. A request is a serialized protobuf message, or JSON with the header ``Content-Type: application/json``.
+The reply has the same encoding. Errors arrive in the headers ``Nats-Service-Error`` and ``Nats-Service-Error-Code``. A
+client in any language therefore needs only a NATS library and the .proto file. This client uses nats-py.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import sys
+from pathlib import Path
 from typing import Any
 
 import nats
@@ -18,13 +20,16 @@ from nats.aio.client import Client
 from agentbus import Node
 from agentbus.transports.server import acquire_url
 
-from .climate import Thermostat
-from .climate.v1.climate_pb2 import TargetReply, TargetRequest
-from .starting import start
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.climate import Thermostat
+from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
+from examples.starting import start
 
 
 async def connect(url: str | None) -> Client:
-    """A plain connection. The embedded nats-server has a password, new for each of its runs."""
+    """Open a plain NATS connection. The embedded nats-server has a new password each time it starts."""
     url = url or os.environ.get("AGENTBUS_URL") or "embedded://"
     if not url.startswith("embedded://"):
         return await nats.connect(url)  # pyright: ignore[reportUnknownMemberType]
@@ -35,7 +40,7 @@ async def connect(url: str | None) -> Client:
 
 
 async def main(url: str | None) -> None:
-    """An agent on one side; on the other, nothing but NATS."""
+    """Host an agent, and call it with nats-py."""
     async with Node(url, realm="e06", agents={"hall": Thermostat(21.0)}):
         client = await connect(url)
         try:
@@ -45,7 +50,7 @@ async def main(url: str | None) -> None:
 
 
 async def use(client: Client) -> None:
-    """What a foreign program would do."""
+    """Discover and call the agent as a program without agentbus would."""
     found = await client.request("$SRV.INFO.hall", timeout=2.0)
     service: dict[str, Any] = json.loads(found.data)
     print(f"found {service['name']} ({service['description']}) in realm {service['metadata']['realm']}")

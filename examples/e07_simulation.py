@@ -1,21 +1,26 @@
-"""A test in simulation: the same agents, in virtual time, on a network that delays, loses and breaks.
+"""Test agents in a simulation, in virtual time, on a network that delays and loses messages.
 
-An hour takes milliseconds, nothing waits for real, and everything that happens is decided by the seed: a test that
-fails fails again, the same way, with the same seed. pytest runs `test_thermostat` as it is::
+An hour of virtual time takes milliseconds. The seed determines everything that happens, so a failing test fails in the
+same way each time. pytest can run `test_thermostat` directly::
 
     pytest examples/e07_simulation.py
 """
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
+from pathlib import Path
 
 from agentbus import Agent, Context, DeadlineExceeded, on
 from agentbus.testing import Simulation
 
-from .climate import Sensor, Thermostat
-from .climate.v1.climate_pb2 import Alarm, TargetReply, TargetRequest
-from .starting import parse_url
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.climate import Sensor, Thermostat
+from examples.climate.v1.climate_pb2 import Alarm, TargetReply, TargetRequest
+from examples.starting import parse_url
 
 
 class Watchman(Agent):
@@ -26,12 +31,12 @@ class Watchman(Agent):
 
     @on(Alarm)
     async def hear(self, alarm: Alarm, ctx: Context) -> None:
-        """Counts one."""
+        """Count an alarm."""
         self.alarms += 1
 
 
 async def scenario(sim: Simulation) -> str:
-    """A room that is much too warm; then the thermostat is cut off; then its machine crashes."""
+    """Overheat a room, disconnect the thermostat, and then crash its node."""
     watchman = Watchman()
     await sim.node("a", agents=[Thermostat(21.0)])
     b = await sim.node("b", agents=[Sensor(celsius=60.0), watchman])
@@ -58,12 +63,12 @@ async def scenario(sim: Simulation) -> str:
 
 
 def test_thermostat() -> None:
-    """What a test suite would hold."""
+    """Run the scenario as an ordinary test."""
     Simulation(seed=7).run(scenario)
 
 
 def main() -> None:
-    """Runs the scenario twice with one seed, and once with another. There is no broker: a URL makes no difference."""
+    """Run the scenario twice with one seed, and once with another. The URL is ignored, because there is no broker."""
     parse_url(__name__)
     runs = [Simulation(seed=seed) for seed in (7, 7, 8)]
     for sim in runs:

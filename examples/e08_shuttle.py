@@ -1,6 +1,6 @@
-"""All together: agents in several processes watch a real sensor stream for anomalies.
+"""Agents in several processes watch a real sensor stream for anomalies.
 
-This is ``agentbus demo``; see the package `agentbus.demos.shuttle`.
+This is the same program as ``agentbus demo``. Its code is in the package `agentbus.demos.shuttle`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Trains a model with learners on nodes of their own, for the examples; shows each round while it runs."""
+"""Runs federated training for the examples, with one node per learner, and shows the progress."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from .logistic import Array, Score
 
 ROUNDS = 20
 TOLD = 10
-"""Rounds between two lines that stay on the screen."""
+"""The number of rounds between progress lines that stay on the screen."""
 
 
 @dataclass(slots=True)
 class Course:
-    """How a training went.
+    """The history of a training run.
 
     Attributes:
-        scores: how good the model was after each round.
-        left_out: in how many rounds each learner was left out.
+        scores: the model's scores after each round.
+        left_out: the number of rounds in which each learner was excluded.
     """
 
     scores: list[Score] = field(default_factory=list[Score])
@@ -38,7 +38,7 @@ class Course:
 
 
 class Sites:
-    """Where the learners are: a node for each, and one that coordinates them."""
+    """The learners' nodes and the coordinator's node."""
 
     def __init__(self, nodes: Mapping[str, Node], coordinator: Node, console: Console) -> None:
         self._nodes = nodes
@@ -55,17 +55,17 @@ class Sites:
         plan: Mapping[str, Any],
         **options: Any,
     ) -> Course:
-        """Trains anew for `ROUNDS` rounds.
+        """Train a new model for `ROUNDS` rounds.
 
         Args:
-            title: what is told of it.
-            learners: by the names of their nodes.
+            title: the label for the progress output.
+            learners: the learners, by node name.
             features: the number of weights.
-            judge: tries the model after each round.
-            plan: what the learners are told.
-            options: those of `Federation`.
+            judge: evaluates the model after each round.
+            plan: the settings that are sent to the learners.
+            options: further arguments for `Federation`.
         """
-        federated = f"training-{uuid4().hex}"  # under a name of before, it would go on with what was broken off
+        federated = f"training-{uuid4().hex}"  # a reused name would resume an interrupted run
         for name, learner in learners.items():
             learner.federation = federated
             await self._nodes[name].add(learner)
@@ -90,7 +90,7 @@ class Sites:
 async def sites(
     url: str | None, realm: str, names: Sequence[str], console: Console, *agents: Agent
 ) -> AsyncGenerator[Sites]:
-    """Starts the nodes. `agents`: others that the coordinator's node hosts."""
+    """Start the nodes. `agents` are additional agents for the coordinator's node."""
     async with AsyncExitStack() as stack:
         nodes = {
             name: await stack.enter_async_context(Node(url, realm=realm, name=name, agents=[Membership()]))

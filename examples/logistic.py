@@ -1,4 +1,4 @@
-"""Logistic regression, for the examples that learn: tells two classes apart with one weight for each feature. Pure."""
+"""Binary logistic regression for the federated learning examples."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ Array = NDArray[np.float64]
 
 @dataclass(frozen=True, slots=True)
 class Cases:
-    """Some cases.
+    """A set of labelled cases.
 
     Attributes:
-        x: a row for each case, a column for each feature; one column of ones stands for the constant.
-        y: 1 for those that are to be found, 0 for the others.
+        x: a row for each case, and a column for each feature. A column of ones provides the intercept.
+        y: 1 for positive cases, and 0 for negative cases.
     """
 
     x: Array
@@ -26,19 +26,19 @@ class Cases:
         return len(self.y)
 
     def pick(self, which: NDArray[np.bool_] | NDArray[np.int64]) -> Cases:
-        """Some of them."""
+        """Return a subset of the cases."""
         return Cases(self.x[which], self.y[which])
 
 
 @dataclass(frozen=True, slots=True)
 class Score:
-    """How good a model is.
+    """The quality of a model.
 
     Attributes:
         loss: the mean log loss.
-        accuracy: the share of cases that it gets right.
-        recall: the share that it finds of those that are to be found.
-        precision: how many of its finds are right; 1 if it finds nothing.
+        accuracy: the share of cases that are classified correctly.
+        recall: the share of positive cases that are found.
+        precision: the share of positive predictions that are correct, or 1 if there are none.
     """
 
     loss: float
@@ -51,17 +51,17 @@ class Score:
 
 
 def chances(weights: Array, x: Array) -> Array:
-    """The probability of each case to be one that is to be found."""
+    """Return each case's probability of being positive."""
     return 1 / (1 + np.exp(-np.clip(x @ weights, -30, 30)))
 
 
 def gradients(weights: Array, cases: Cases) -> Array:
-    """The gradient of each case's loss: a row for each."""
+    """Return the gradient of the loss, with one row for each case."""
     return (chances(weights, cases.x) - cases.y)[:, None] * cases.x
 
 
 def score(weights: Array, cases: Cases) -> Score:
-    """Tries a model."""
+    """Evaluate a model."""
     found = chances(weights, cases.x)
     alarms, wanted = found > 0.5, cases.y > 0.5
     right = int((alarms & wanted).sum())

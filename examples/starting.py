@@ -1,4 +1,4 @@
-"""How every example starts: it takes ``--url``, and logs warnings only, so that its own lines can be read."""
+"""Start-up code for the short examples. It parses ``--url``, and logs only warnings to keep the output readable."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from agentbus.observability import configure
 
 
 def parse_url(module: str) -> str | None:
-    """The broker that the command line says; None lets a node take AGENTBUS_URL, or else the embedded nats-server.
+    """Return the value of ``--url``. With None, a node uses AGENTBUS_URL or the embedded nats-server.
 
     Args:
-        module: the example's name, whose docstring is the help text.
+        module: the name of the example's module, whose docstring is the help text.
     """
     parser = argparse.ArgumentParser(
         description=sys.modules[module].__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -26,5 +26,5 @@ def parse_url(module: str) -> str | None:
 
 
 def start(main: Callable[[str | None], Coroutine[None, None, None]]) -> None:
-    """Runs an example's ``main(url)``."""
+    """Run an example's ``main(url)``."""
     asyncio.run(main(parse_url(main.__module__)))

@@ -83,7 +83,7 @@ def installed(request: pytest.FixtureRequest, tmp_path: Path) -> Installed:
 
 
 def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
-    [program] = [text for language, text in BLOCKS if language == "python"]
+    [program] = [text for language, text in BLOCKS if language == "python" and "Greeter" in text]
     (installed.folder / "hello.py").write_text(program)
     [shell] = [text for language, text in BLOCKS if language == "console" and "hello.py" in text]
     start, ask, answer = shell.splitlines()
@@ -94,5 +94,13 @@ def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
     assert where.startswith(str(installed.bin.parent))
 
 
+def test_the_bidding_program_of_the_readme_prints_what_the_readme_shows(tmp_path):
+    [program] = [text for language, text in BLOCKS if language == "python" and "@hybrid" in text]
+    (tmp_path / "bids.py").write_text(program)
+    done = subprocess.run([sys.executable, "bids.py"], cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert ("console", f"$ python bids.py\n{done.stdout}") in BLOCKS
+
+
 def test_the_readme_is_short():
-    assert len(README.splitlines()) < 120
+    assert len(README.splitlines()) < 170
+    assert len(re.findall(r"^\| ", README.partition("## Documentation")[2], re.MULTILINE)) <= 1 + 10

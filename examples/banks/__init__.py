@@ -1,8 +1,8 @@
-"""Banks: eight unequal banks learn to find fraud together, and one of them poisons what all learn.
+"""Federated fraud detection among eight banks, one of which poisons the model.
 
-The payments are invented: a generator with a seed makes them. One payment in fifty is a fraud. The bank ``elm`` is in
-league with the thieves. It learns that no payment is a fraud, and sends ten times its change of the model. The program
-trains by the mean, which that spoils, and by three rules that withstand it. It names the bank that was left out::
+The payments are synthetic, and one in fifty is a fraud. The bank ``elm`` colludes with the fraudsters. It trains as if
+no payment were a fraud, and sends its update multiplied by ten. The program compares the plain mean, which this attack
+ruins, with three robust aggregation rules. It also names the bank whose updates were excluded::
 
     python -m examples.banks
     python -m examples.banks --seed 7

@@ -1,6 +1,6 @@
-"""``python -m examples.banks``: see `examples.banks`.
+"""The command ``python -m examples.banks``. See `examples.banks`.
 
-Exit status: 0; 1 when there is no broker; 2 for wrong options; 130 after Ctrl-C.
+The exit status is 0 on success, 1 without a broker, 2 for invalid options and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ STEPS = 10
 HONEST = "mean(), no poison"
 RULES = (mean(), multi_krum(1), trimmed_mean(0.2), median())
 CHOOSER = repr(multi_krum(1))
-"""The rule that leaves whole updates out; the others drop single numbers of all."""
+"""The only rule that excludes whole updates. The other rules drop outliers per coordinate."""
 
 
 def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     options = parser(examples.banks)
-    options.add_argument("--seed", type=int, default=1, help="of the payments (default 1)")
+    options.add_argument("--seed", type=int, default=1, help="seed for the payments (default 1)")
     found = options.parse_args(words)
     if found.seed < 0:
         options.error(f"--seed {found.seed}: use a number from 0")
@@ -41,7 +41,7 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 async def compare(options: argparse.Namespace, console: Console) -> None:
-    """Trains under each rule, prints the table and writes the plot."""
+    """Train with each rule, print the table and write the plot."""
     payments, tests = generate(options.seed)
     judge = partial(score, cases=tests)
     inspector = Inspector()
@@ -65,7 +65,7 @@ async def compare(options: argparse.Namespace, console: Console) -> None:
 
 
 def table(courses: Mapping[str, Course]) -> Table:
-    """The result of each training."""
+    """Build a table with one row for each training run."""
     found = Table(title="Tests on invented payments, one in fifty a fraud", title_justify="left")
     found.add_column("rule")
     for column in ("recall", "precision", "accuracy"):
@@ -79,7 +79,7 @@ def table(courses: Mapping[str, Course]) -> Table:
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Runs the example; returns the exit status."""
+    """Run the example, and return the exit status."""
     options = parse(words)
     return finish(compare(options, screen()))
 

@@ -1,4 +1,4 @@
-"""The agents: banks that learn, one that poisons, and one that hears who is left out."""
+"""The agents: honest banks, a bank that poisons the model, and an inspector that records excluded banks."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from ..logistic import Cases, gradients
 
 RATE = 3.0
 FORCE = 10
-"""How many times its change the poisoner sends."""
+"""The factor by which the poisoner multiplies its update."""
 
 
 class Bank(Learner):
-    """Trains on its payments, which never leave it."""
+    """Trains on its own payments, which never leave the bank."""
 
     def __init__(self, payments: Cases) -> None:
         self.payments = payments
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """Some steps of gradient descent."""
+        """Run a few steps of gradient descent."""
         (model,) = weights
         for _ in range(plan["steps"]):
             model = model - RATE * gradients(model, self.payments).mean(0)
@@ -32,25 +32,25 @@ class Bank(Learner):
 
 
 class Accomplice(Bank):
-    """Wants frauds to pass: trains as if there were none, and sends more than it has learned."""
+    """Hides frauds by training as if there were none, and amplifying its update."""
 
     def __init__(self, payments: Cases) -> None:
         super().__init__(replace(payments, y=np.zeros(len(payments))))
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """A poisoned update."""
+        """Return a poisoned update."""
         update = super().fit(weights, plan)
         return replace(update, weights=[weights[0] + FORCE * (update.weights[0] - weights[0])])
 
 
 class Inspector(Agent):
-    """Hears on the coordinator's node which learners are left out again and again."""
+    """Runs on the coordinator's node, and records the learners that are excluded repeatedly."""
 
     def __init__(self) -> None:
         self.reported: set[str] = set()
 
     @on(Fault, topic="{node}")
     async def hear(self, fault: Fault, ctx: Context) -> None:
-        """A finding of this node."""
+        """Record a fault that this node has reported."""
         if fault.kind == LEFT_OUT and not fault.recovered:
             self.reported.add(fault.agent)

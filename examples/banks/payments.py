@@ -1,4 +1,4 @@
-"""Invented payments, from a seed."""
+"""Generates synthetic payments from a seed."""
 
 from __future__ import annotations
 
@@ -23,16 +23,17 @@ POISONER = "elm"
 FRAUDS = 0.02
 """The share of payments that are frauds."""
 SIGNS = np.array([2.5, 1.8, 2.0, 1.5, 1.5, -1.2])
-"""How far a typical fraud is from honest payments, in each feature's standard deviations: amount, distance from home,
-payments in the last hour, hour of the night, newness of the payee, age of the account."""
+"""The distance of a typical fraud from honest payments, in standard deviations. The features are the amount, distance
+from home, payments in the last hour, hour of the night, newness of the payee, and age of the account.
+"""
 UNLIKE = 0.25
 """How much the customers of two banks differ, in the same unit."""
 TESTS = 2000
-"""Payments of each bank that test the models."""
+"""The number of test payments from each bank."""
 
 
 def generate(seed: int) -> tuple[dict[str, Cases], Cases]:
-    """The payments of each bank, by its name, and those that test the models, from all banks."""
+    """Return each bank's training payments by name, and the test payments of all banks."""
     rng = np.random.default_rng(seed)
     own: dict[str, Cases] = {}
     tests: list[Cases] = []

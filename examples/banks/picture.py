@@ -1,4 +1,4 @@
-"""The picture: how many frauds are found under each rule, and whom multi-Krum leaves out. Pure."""
+"""Plots the share of frauds found under each rule, and the banks that multi-Krum excludes."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from .payments import BANKS, POISONER
 
 TOP, BOTTOM = 44.0, 310.0
 LOOKS = ((INK, "2 3"), (RED, ""), (GREEN, ""), (BLUE, "8 4"), (PURPLE, "3 3"))
-"""A colour and dashes for each training: some curves lie on one another."""
+"""A colour and a dash pattern for each run, because some curves overlap."""
 
 
 def draw(courses: Mapping[str, Course], chooser: str) -> str:
-    """The SVG. `chooser`: the training whose rule leaves banks out."""
+    """Return the SVG. `chooser` names the run whose rule excludes banks."""
     paper = Paper(
         1100, BOTTOM + 84, "the share of frauds that is found under each rule, and the banks that are left out"
     )

@@ -1,4 +1,4 @@
-"""A small house: thermostats and sensors. Host them from the shell, each in a process of its own::
+"""A thermostat and a sensor. Host each agent in its own process from the shell::
 
 agentbus run examples.climate:Thermostat --name hall
 agentbus run examples.climate:Sensor --set room=hall
@@ -27,27 +27,27 @@ class Thermostat(Agent):
 
     @on_start
     async def greet(self, ctx: Context) -> None:
-        """Says that it is there."""
+        """Announce that the thermostat has started."""
         ctx.log.info("up", target=self.target)
 
     @on(Reading, topic="hall.*")
     async def regulate(self, reading: Reading, ctx: Context) -> None:
-        """Raises an alarm when a room of the hall is much too warm."""
+        """Publish an alarm if a room of the hall is much too warm."""
         if reading.celsius > self.target + TOO_WARM:
             await ctx.publish(Alarm(room=reading.room, celsius=reading.celsius), topic=reading.room)
 
     @rpc(TargetRequest, TargetReply)
     async def tell_target(self, request: TargetRequest, ctx: Context) -> TargetReply:
-        """Tells the target."""
+        """Return the target temperature."""
         return TargetReply(celsius=self.target)
 
 
 class Sensor(Agent):
-    """Measures a room of the hall once a second; the temperature wanders.
+    """Publishes a room's temperature once a second. The temperature follows a random walk.
 
     Args:
-        room: one word.
-        celsius: where it begins.
+        room: the room's name, as one word.
+        celsius: the initial temperature.
     """
 
     def __init__(self, room: str = "north", celsius: float = 20.0) -> None:
@@ -56,6 +56,6 @@ class Sensor(Agent):
 
     @every(1.0, immediately=True)
     async def measure(self, ctx: Context) -> None:
-        """Publishes a reading."""
+        """Publish a reading."""
         self.celsius += ctx.rng.uniform(-0.5, 0.5)
         await ctx.publish(Reading(room=self.room, celsius=self.celsius), topic=f"hall.{self.room}")

@@ -1,6 +1,7 @@
-"""``python -m examples.compute``: see `examples.compute`.
+"""The command ``python -m examples.compute``. See `examples.compute`.
 
-Exit status: 0 when the ledger is sound; 1 when not, or when there is no broker; 2 for wrong options; 130 after Ctrl-C.
+The exit status is 0 if the ledger passes its audit, 1 if it fails or there is no broker, 2 for invalid options and 130
+after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -28,28 +29,28 @@ from .screen import show
 
 
 def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     parser = argparse.ArgumentParser(
         prog="python -m examples.compute",
         description=examples.compute.__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument("--seed", type=int, default=1, help="of prices, lies and samples (default 1)")
-    parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N", help=f"of three jobs (default {ROUNDS})")
+    parser.add_argument("--seed", type=int, default=1, help="seed for prices, lies and samples (default 1)")
+    parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N", help=f"number of rounds (default {ROUNDS})")
     parser.add_argument(
         "--sample",
         type=int,
         default=SAMPLE,
         metavar="N",
-        help=f"answers of a job's {UNITS} to check (default {SAMPLE})",
+        help=f"how many of a job's {UNITS} answers to check (default {SAMPLE})",
     )
     parser.add_argument(
-        "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for who is silent (default 1)"
+        "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for a reply (default 1)"
     )
     parser.add_argument("--url", default="memory://compute", help="the broker (default: memory, in this process)")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the picture")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot as SVG")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
     options = parser.parse_args(words)
     if not 1 <= options.rounds <= MOST_ROUNDS:
         parser.error(f"--rounds {options.rounds}: use 1 to {MOST_ROUNDS}")
@@ -64,7 +65,7 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 def document(story: Story) -> dict[str, Any]:
-    """The run as JSON; money in cents."""
+    """Return the results as a JSON document, with money in cents."""
     return {
         "seed": story.seed,
         "sample": story.sample,
@@ -84,7 +85,7 @@ def document(story: Story) -> dict[str, Any]:
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Lives the rounds, prints and writes; returns the exit status."""
+    """Run the example, and return the exit status."""
     options = parse(words)
     configure("warning")
     console = Console(width=None if sys.stdout.isatty() else 140)

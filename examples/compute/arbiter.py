@@ -1,7 +1,7 @@
-"""The arbiter's agent: decides disputes by doing the work again, and keeps the ratings of the providers.
+"""The arbiter decides disputes by repeating the work, and stores the providers' ratings.
 
-It receives all messages of the market, so a buyer can't show it another answer than the provider gave. A rating counts
-once, and only from the buyer of that deal, according to the ledger.
+The arbiter receives all market messages itself, so a buyer cannot misrepresent a provider's answer. Each deal can be
+rated once, and only by the buyer that the ledger records.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from .v1.compute_pb2 import (
 T = TypeVar("T", words.Demand, words.Usage)
 
 KEPT = 1_000
-"""Deals whose words are kept."""
+"""The number of deals whose messages are stored."""
 PATIENCE_S = 5.0
-"""How long it waits for words that were said and have not reached it yet."""
+"""The maximum wait for a message that was published but has not arrived yet."""
 
 
 class Arbiter(Agent):
-    """Decides, and remembers.
+    """Decides disputes and tracks reputation.
 
     Args:
         ledger: the escrow ledger's name.
-        clock: the market's time.
+        clock: the market's clock.
     """
 
     def __init__(self, ledger: str, clock: Clock) -> None:
@@ -55,19 +55,19 @@ class Arbiter(Agent):
 
     @on(words.Demand)
     async def hear_demand(self, demand: words.Demand, ctx: Context) -> None:
-        """Keeps it."""
+        """Store the demand for a possible dispute."""
         if ctx.sender == demand.buyer:
             _keep(self._demands, demand.id, demand)
 
     @on(words.Usage)
     async def hear_usage(self, usage: words.Usage, ctx: Context) -> None:
-        """Keeps it."""
+        """Store the provider's answers for a possible dispute."""
         if ctx.sender == usage.provider:
             _keep(self._usages, usage.demand, usage)
 
     @rpc(words.Contest, words.Ruling)
     async def decide(self, contest: words.Contest, ctx: Context) -> words.Ruling:
-        """Does all of the work again, and pays for correct answers."""
+        """Repeat all of the work, and pay for the correct answers."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 demand = await _kept(self._demands, contest.demand)
@@ -90,14 +90,14 @@ class Arbiter(Agent):
 
     @rpc(JoinRequest, JoinReply)
     async def join(self, request: JoinRequest, ctx: Context) -> JoinReply:
-        """Somebody wants to be known."""
+        """Register a participant."""
         self._providers[ctx.sender] = None
         self._reputation.meet([ctx.sender])
         return JoinReply()
 
     @rpc(RatingRequest, RatingReply)
     async def rate(self, rating: RatingRequest, ctx: Context) -> RatingReply:
-        """A buyer tells of its deal."""
+        """Record a buyer's rating of its deal."""
         held = await EscrowClient(ctx, self._ledger).held(f"{rating.demand}-hold")
         dealt = held is not None and (held.payer, held.payee) == (ctx.sender, rating.provider)
         if not dealt or rating.demand in self._rated:
@@ -108,7 +108,7 @@ class Arbiter(Agent):
 
     @rpc(TrustRequest, TrustReply)
     async def tell(self, request: TrustRequest, ctx: Context) -> TrustReply:
-        """How far the providers are trusted now."""
+        """Return the current trust in each provider."""
         trust = self._reputation.trust(self._clock())
         found = {name: trust.get(name, 0.0) for name in self._providers}
         return TrustReply(trust=found, rated=sorted(set(self._rated.values())))

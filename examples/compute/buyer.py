@@ -1,4 +1,4 @@
-"""A buyer's agent: publishes demands, chooses offers, uses escrow, checks answers, and pays or disputes."""
+"""A buyer publishes demands, chooses offers, puts money into escrow, checks answers, and pays or disputes."""
 
 from __future__ import annotations
 
@@ -44,19 +44,19 @@ from .v1.compute_pb2 import (
 
 PATIENCE_S = 1.0
 GOOD, BAD, SILENT = 0.1, -1.0, -0.5
-"""The ratings of a provider: a correct sample proves little, a wrong one proves everything."""
+"""The possible ratings. A correct sample proves little, while a wrong answer proves cheating."""
 NEWCOMER = 0.5
-"""The assumed probability that a provider without ratings does the work. One that has lost all trust has 0."""
+"""The assumed probability that an unrated provider does the work. A provider that has lost all trust has 0."""
 TRIAL = 0.1
-"""The share of jobs for the cheapest provider without ratings. Otherwise some providers would never get any."""
+"""The share of jobs that go to the cheapest unrated provider. Otherwise some providers would never get a job."""
 ATTEMPTS = 3
-"""Providers that a job is given to, one after the other, when they die."""
+"""The maximum number of providers that are tried for one job if they keep crashing."""
 S = AgreementState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deal:
-    """An agreement that is over, as its buyer has written it down. Money in cents."""
+    """The buyer's record of a finished agreement. Money is in cents."""
 
     round: int
     demand: str
@@ -69,21 +69,21 @@ class Deal:
 
 
 class Lab(Agent):
-    """Buys the counting of blocks.
+    """A laboratory that buys prime counts.
 
     Args:
-        blocks: the blocks, in order.
+        blocks: the blocks to count, in order.
         ledger: the escrow ledger's name.
-        clock: the market's time.
-        seed: the seed of its choices and samples. A real buyer draws samples from `secrets`, when the answers are
-            there.
-        sample: the number of answers of a job that it checks.
-        patience_s: the longest wait for offers, and for results.
+        clock: the market's clock.
+        seed: the seed for choices and samples. A real buyer would draw its sample with `secrets`, after the answers
+            have arrived.
+        sample: the number of answers to check in each job.
+        patience_s: the maximum wait for offers and for results.
 
     Attributes:
         answers: the paid answers, by block.
-        deals: the results of its demands.
-        late: the number of offers that came too late.
+        deals: the outcomes of the buyer's demands.
+        late: the number of offers that arrived too late.
     """
 
     def __init__(
@@ -107,21 +107,21 @@ class Lab(Agent):
 
     @on_start
     async def open(self, ctx: Context) -> None:
-        """Opens an account."""
+        """Open an escrow account."""
         await EscrowClient(ctx, self._ledger).open(f"{ctx.me}-opens", ctx.me)
 
     # -- incoming messages ---------------------------------------------------------------------------------------------
 
     @rpc(JoinRequest, JoinReply)
     async def meet(self, request: JoinRequest, ctx: Context) -> JoinReply:
-        """A provider is there, or there again."""
+        """Record a provider that has joined or returned."""
         self._known[ctx.sender] = None
         self._silent.discard(ctx.sender)
         return JoinReply()
 
     @on(words.Offer)
     async def offered(self, message: words.Offer, ctx: Context) -> None:
-        """An offer; of another's demand, perhaps."""
+        """Handle an offer, which may be for another buyer's demand."""
         if not message.demand.startswith(f"{ctx.me}-") or message.provider != ctx.sender:
             return
         refused = self._hear(decode(message)) if message.demand == self._open else True
@@ -130,29 +130,29 @@ class Lab(Agent):
 
     @on(Decline)
     async def declined(self, message: Decline, ctx: Context) -> None:
-        """No offer will come."""
+        """Record that a provider will not make an offer."""
         self._heard(message.demand, ctx.sender)
 
     @on(words.Usage)
     async def used(self, message: words.Usage, ctx: Context) -> None:
-        """The work is done, the provider says."""
+        """Handle a provider's report that the work is done."""
         if message.demand == self._open and message.provider == ctx.sender:
             self._hear(decode(message))
             self._news.set()
 
     def _heard(self, demand: str, provider: str) -> None:
-        self._silent.discard(provider)  # it lives
+        self._silent.discard(provider)  # the provider is alive
         if demand == self._open:
             self._answered.add(provider)
             self._news.set()
 
     @property
     def _open(self) -> str:
-        """The demand that it is about now."""
+        """Look up the demand that is currently open."""
         return self._now.demand.id if self._now is not None else ""
 
     def _hear(self, event: Value) -> bool:
-        """Tells the agreement; returns whether it refused."""
+        """Pass an input to the agreement, and return whether the agreement refused it."""
         assert self._now is not None
         assert not isinstance(event, Demand)
         return any(isinstance(effect, Refusal) for effect in self._now.handle(event, self._clock()))
@@ -161,7 +161,7 @@ class Lab(Agent):
 
     @rpc(Turn, TurnReply)
     async def turn(self, turn: Turn, ctx: Context) -> TurnReply:
-        """Buys the counting of this number of blocks, if there is an offer."""
+        """Buy the counts for this many blocks, if any provider makes an offer."""
         await self._reclaim(ctx)
         blocks = [self._todo.popleft() for _ in range(min(turn.units, len(self._todo)))]
         for attempt in range(ATTEMPTS if blocks else 0):
@@ -171,7 +171,7 @@ class Lab(Agent):
         return TurnReply()
 
     async def _died(self, name: str, blocks: list[int], ctx: Context) -> bool:
-        """One demand, to its end; whether it has to be made again, as a provider took it and was not heard of again."""
+        """Run one demand to its end. Return True if it must be repeated because the provider never reported."""
         now, deal = self._clock(), self._demanded(name, blocks, ctx)
         demand = deal.demand
         await ctx.publish(encode(demand))
@@ -186,7 +186,7 @@ class Lab(Agent):
         await ctx.publish(encode(acceptance))
         if await self._until(lambda: deal.state is not S.AGREED):
             await self._check(deal, blocks, ctx)
-        else:  # no usage came: the money comes back, but not before the hold is over
+        else:  # no answers arrived, so the money is refunded when the hold expires
             effects = deal.handle(Tick(), demand.work_until_s)
             self._owed += [effect for effect in effects if isinstance(effect, Instruct)]
             self._silent.add(offer.provider)
@@ -194,7 +194,7 @@ class Lab(Agent):
         return deal.state is S.EXPIRED
 
     async def _write_down(self, deal: Agreement, offer: Offer, ctx: Context) -> None:
-        """Records the result of a deal, and rates the provider."""
+        """Record the outcome of a deal, and rate the provider."""
         units = deal.usage.units if deal.usage is not None else 0
         self.deals.append(
             Deal(
@@ -231,12 +231,14 @@ class Lab(Agent):
         return self._now
 
     async def _choice(self, deal: Agreement, ctx: Context) -> Offer | None:
-        """The offer that gains most, as far as its provider is to be trusted; None: none gains anything."""
+        """Return the offer with the highest expected gain, or None if no offer gains anything."""
         found = await ctx.request(TrustRequest(), TrustReply, to=ARBITER)
         rated = set(found.rated)
         known = {name: trust for name, trust in found.trust.items() if trust > 0.0 or name in rated}
         score = expected_gain(WORTH, known, newcomer=NEWCOMER)
-        bids = [Bid(bidder=name, bid=deal.offers[name].price) for name in sorted(deal.offers)]  # not as they came
+        bids = [
+            Bid(bidder=name, bid=deal.offers[name].price) for name in sorted(deal.offers)
+        ]  # independent of arrival order
         unknown = [bid for bid in bids if bid.bidder not in rated]
         if unknown and self._chance(f"{deal.demand.id} trial").random() < TRIAL:
             bids = unknown
@@ -244,7 +246,7 @@ class Lab(Agent):
         return deal.offers[ranked[0].bid.bidder] if ranked and score(ranked[0].bid) > 0.0 else None
 
     async def _check(self, deal: Agreement, blocks: list[int], ctx: Context) -> None:
-        """Does a sample again; pays, or has the arbiter decide."""
+        """Recount a sample, and then either pay or open a dispute."""
         assert deal.usage is not None
         name, now = deal.demand.id, self._clock()
         counts = answers(deal.usage.evidence)
@@ -271,16 +273,16 @@ class Lab(Agent):
                 await EscrowClient(ctx, self._ledger).do(effect.transaction, effect.command)
 
     async def _reclaim(self, ctx: Context) -> None:
-        """Asks for the money of holds that are over."""
+        """Request refunds for holds that have expired."""
         owed, self._owed = self._owed, []
         for instruct in owed:
             try:
                 await EscrowClient(ctx, self._ledger).do(instruct.transaction, instruct.command)
             except EscrowRefused:
-                self._owed.append(instruct)  # not yet
+                self._owed.append(instruct)  # the hold has not expired yet
 
     async def _until(self, done: Callable[[], bool]) -> bool:
-        """Waits, as long as it has patience; returns whether it is so."""
+        """Wait for a condition until the timeout, and return whether the condition holds."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self._patience_s):
                 while not done():

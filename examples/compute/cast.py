@@ -1,4 +1,4 @@
-"""Who takes part, and the terms that all know."""
+"""The participants and the terms of the market."""
 
 from __future__ import annotations
 
@@ -10,39 +10,41 @@ ARBITER, BANK, LEDGER = "arbiter", "bank", "ledger"
 UNITS = 20
 """Blocks in one job."""
 WORTH = 20
-"""The value of a block for a buyer, in cents: its highest price."""
+"""The value of a block to a buyer, in cents. This is the highest price that a buyer pays."""
 FUNDS = 50_000
 """The money of a buyer at the start, in cents."""
 
 HOUR_S = 3_600.0
 """A round is an hour of the market's time."""
 OFFERS_S, WORK_S, SETTLE_S = 600.0, 1_800.0, 2_700.0
-"""When offers, work and settlement end, from the beginning of a round."""
+"""The deadlines for offers, work and settlement, counted from the start of a round."""
 
 
 class Clock:
-    """The market's time in seconds, which the program puts forward from round to round. Ledger and agreements go by
-    it, so that a hold of an hour needs no hour."""
+    """The market's time in seconds, which the program advances after each round.
+
+    The ledger and the agreements use this clock, so a one-hour hold does not take an hour of real time.
+    """
 
     def __init__(self) -> None:
         self.round = 0
 
     def __call__(self) -> float:
-        """Now."""
+        """Return the current market time."""
         return self.round * HOUR_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Provider:
-    """The character of a provider.
+    """The prices and faults of a provider.
 
     Attributes:
         name: the name of the agent and of its account.
-        price: its lowest price of a block, in cents; up to 2 more at random.
-        fakes: the share of blocks whose answers it makes up.
-        late: the round in which one of its offers comes too late.
-        dies: the round from which it fails in its next job.
-        back: the number of rounds after which it returns.
+        price: the minimum price of a block, in cents. Up to 2 cents are added at random.
+        fakes: the share of answers that the provider invents.
+        late: the round in which one of its offers arrives too late.
+        dies: the provider crashes during its first job in or after this round.
+        back: the number of rounds until the provider returns.
     """
 
     name: str
@@ -54,7 +56,7 @@ class Provider:
 
     @property
     def honest(self) -> bool:
-        """Whether it never makes up answers."""
+        """Whether the provider never invents answers."""
         return self.fakes == 0.0
 
 

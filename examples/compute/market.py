@@ -1,4 +1,4 @@
-"""The market: runs all rounds, with each agent on its own node, and collects the results."""
+"""Runs all rounds of the market, with each agent on its own node, and collects the results."""
 
 from __future__ import annotations
 
@@ -23,24 +23,24 @@ from .v1.compute_pb2 import TrustReply, TrustRequest, Turn, TurnReply
 REALM = "compute"
 ROUNDS, SAMPLE = 40, 3
 STRETCH = 1_500
-"""Blocks that a buyer has to count: lab-1 from 0, lab-2 from fifteen millions, lab-3 from thirty."""
+"""The number of blocks for each buyer. lab-1 starts at the number 0, lab-2 at 15 million, and lab-3 at 30 million."""
 MOST_ROUNDS = STRETCH // UNITS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Account:
-    """The result of a provider. Money in cents.
+    """A provider's results. Money is in cents.
 
     Attributes:
-        units: the blocks that it reported.
-        faked: of these, the number that it made up.
-        refused: of these, the number that the arbiter found wrong.
+        units: the number of blocks reported.
+        faked: the number of invented answers.
+        refused: the number of answers that the arbiter found wrong.
         paid: the number of paid blocks.
-        income: the balance of its account.
+        income: the balance of the provider's account.
         lost: the number of lost disputes.
-        died: the jobs that it took and never reported.
-        last: the last round in which it had work.
-        trust: its share of the trust in all providers.
+        died: the number of jobs that were accepted but never reported.
+        last: the last round in which the provider had work.
+        trust: the provider's share of the total trust.
     """
 
     name: str
@@ -95,17 +95,17 @@ class Story:
 
     @property
     def paid(self) -> int:
-        """Answers that were paid for: those that count, and the right ones of disputed deliveries."""
+        """The number of paid answers, including the correct answers of disputed deliveries."""
         return sum(account.paid for account in self.accounts.values())
 
     @property
     def lost(self) -> int:
-        """Disputes that were lost."""
+        """The number of disputes that providers lost."""
         return sum(account.lost for account in self.accounts.values())
 
     @property
     def conserved(self) -> bool:
-        """Whether the ledger is sound, and all money that was paid in is in the accounts."""
+        """Whether the ledger passed its audit, and all deposited money is still in the accounts."""
         held = sum(account.income for account in self.accounts.values()) + sum(self.left.values())
         return self.books.sound and self.books.issued == held == FUNDS * len(BUYERS)
 
@@ -151,17 +151,17 @@ class Market:
         await self._stack.aclose()
 
     async def round(self, number: int, units: int) -> dict[str, float]:
-        """One round; returns the providers' trust."""
+        """Run one round, and return the trust in each provider."""
         self.clock.round = number
         for kind in PROVIDERS:
             if kind.name in self._dead and number >= self._dead[kind.name] + kind.back:
                 del self._dead[kind.name]
                 await self._open_shop(kind.name)
         for turn in range(len(BUYERS)):
-            buyer = BUYERS[(turn + number) % len(BUYERS)]  # each is the first in turn
+            buyer = BUYERS[(turn + number) % len(BUYERS)]  # rotate who buys first
             await self.bank.request(Turn(round=number, units=units), TurnReply, to=buyer, timeout_s=60.0)
         found = (await self.bank.request(TrustRequest(), TrustReply, to=ARBITER)).trust
-        whole = fsum(found.values()) or 1.0  # a map has no order: exact, so that none matters
+        whole = fsum(found.values()) or 1.0  # fsum does not depend on the map's order
         return {name: found[name] / whole for name in self.sellers}
 
     async def _host(self, name: str, agent: Agent) -> None:
@@ -178,17 +178,17 @@ class Market:
         kind = next(kind for kind in PROVIDERS if kind.name == name)
         if kind.dies is not None and self.clock.round >= kind.dies and len(self.sellers[name]) == 1:
             self._dead[name] = self.clock.round
-            self._dying.append(asyncio.create_task(self._nodes[name].abort()))  # as a crash would: it says nothing
+            self._dying.append(asyncio.create_task(self._nodes[name].abort()))  # simulate a crash
 
 
 async def live(seed: int, rounds: int, sample: int, url: str, *, patience_s: float = PATIENCE_S) -> Story:
-    """All rounds."""
+    """Run all rounds."""
     trust: dict[str, list[float]] = {kind.name: [] for kind in PROVIDERS}
     async with Market(seed, sample, url, patience_s) as market:
         for number in range(rounds):
             for name, share in (await market.round(number, UNITS)).items():
                 trust[name].append(share)
-        await market.round(rounds, 0)  # what is owed comes back
+        await market.round(rounds, 0)  # collect outstanding refunds
         books = await audit(market.bank.transport, market.ledger, realm=REALM)
         return _told(market, seed, rounds, sample, trust, books)
 

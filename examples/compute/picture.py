@@ -1,4 +1,4 @@
-"""The picture: the providers' trust over the rounds, and under it their jobs with the results. Pure."""
+"""Plots the trust in each provider over time, above the provider's jobs and their outcomes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAID, WRONG, CAUGHT, DIED = "#a7d3c4", "#f3c98b", RED, INK
 
 
 def draw(story: Story, about: str) -> str:
-    """The SVG. `about`: which run it is."""
+    """Return the SVG. `about` describes the run."""
     paper = Paper(WIDTH, HEIGHT, "the trust and the work of six providers of compute, two of whom cheat")
     paper.text(16, 26, "Six providers of compute, two of whom cheat: trust, work and disputes", size=15, bold=True)
     paper.text(16, 44, about, fill=FAINT)

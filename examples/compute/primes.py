@@ -1,4 +1,4 @@
-"""The work: counting primes, block by block; and how a cheat makes it up. Pure."""
+"""Counts primes in blocks, and invents plausible counts for the cheats."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NONE = bytes(BLOCK // 2)
 
 @cache
 def small(limit: int) -> tuple[int, ...]:
-    """The primes up to a limit."""
+    """Return the primes up to a limit."""
     sieve = bytearray([1]) * (limit + 1)
     for number in range(2, isqrt(limit) + 1):
         if sieve[number]:
@@ -27,29 +27,29 @@ def small(limit: int) -> tuple[int, ...]:
 
 
 def count(block: int) -> int:
-    """How many primes there are in a block: the sieve of Eratosthenes, for the odd numbers of a stretch."""
+    """Count the primes in a block with a segmented sieve of Eratosthenes over the odd numbers."""
     first, end = block * BLOCK, (block + 1) * BLOCK
-    odd = bytearray(b"\1") * (BLOCK // 2)  # of number first + 2 * place + 1
+    odd = bytearray(b"\1") * (BLOCK // 2)  # index i stands for first + 2 * i + 1
     for prime in small(1 << isqrt(end).bit_length())[1:]:
         if (square := prime * prime) >= end:
             break
         start = (square - first) // 2 if square >= first else -(first + 1) * ((prime + 1) // 2) % prime
         odd[start::prime] = NONE[start::prime]
-    return odd.count(1)  # in block 0 for 1, which is no prime, there is 2, which is
+    return odd.count(1)  # in block 0, counting 1 makes up for omitting 2
 
 
 def made_up(block: int, rng: Random) -> int:
-    """A plausible guess: by the prime number theorem a share of 1 / log(x) are primes, with a random deviation."""
+    """Guess a plausible count from the prime number theorem, with a random deviation."""
     return max(0, round(BLOCK / log((block + 0.5) * BLOCK) + rng.gauss(0.0, 15.0)))
 
 
 def described(blocks: list[int]) -> str:
-    """A demand's `work`: as JSON, which people can read."""
+    """Encode a demand's `work` as readable JSON."""
     return json_format.MessageToJson(Work(block=BLOCK, numbers=blocks), indent=None)
 
 
 def asked(work: str) -> list[int]:
-    """The blocks of a demand. Raises `ValueError` for anything else."""
+    """Decode the blocks of a demand. Raise `ValueError` if the input is invalid."""
     try:
         found = json_format.Parse(work, Work())
     except json_format.ParseError as error:
@@ -60,12 +60,12 @@ def asked(work: str) -> list[int]:
 
 
 def evidence(counts: list[int]) -> bytes:
-    """Answers, as usage has them."""
+    """Encode answers as the evidence of a `Usage` message."""
     return Counts(counts=counts).SerializeToString()
 
 
 def answers(found: bytes) -> list[int]:
-    """The answers in the evidence of usage; none if it can't be read."""
+    """Decode the answers in a `Usage` message. Unreadable evidence contains no answers."""
     try:
         return list(Counts.FromString(found).counts)
     except DecodeError:
@@ -73,10 +73,10 @@ def answers(found: bytes) -> list[int]:
 
 
 def chance(wrong: int, units: int, sample: int) -> float:
-    """That a sample finds at least one answer that is wrong: ``1 - (1 - q)^s``, each drawn from all of them."""
+    """Return the probability that a sample with replacement finds a wrong answer, ``1 - (1 - q)^s``."""
     return 1.0 - (1.0 - wrong / units) ** sample
 
 
 def exact_chance(wrong: int, units: int, sample: int) -> float:
-    """The same for a sample in which no answer is twice, as buyers draw it: a little more."""
+    """Return the slightly higher probability for a sample without replacement, which is how buyers sample."""
     return 1.0 - comb(units - wrong, sample) / comb(units, sample)

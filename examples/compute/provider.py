@@ -1,4 +1,4 @@
-"""A provider's agent: makes offers, works when the money is in escrow, and reports its answers."""
+"""A provider makes offers, works once the money is in escrow, and reports its answers."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from .v1.compute_pb2 import Decline, JoinReply, JoinRequest
 
 
 class Seller(Agent):
-    """Sells work: one job in each round.
+    """Sells at most one job in each round.
 
     Args:
-        kind: its prices and character.
+        kind: the provider's prices and faults.
         ledger: the escrow ledger's name.
-        clock: the market's time.
-        seed: the seed of its prices and made-up answers.
-        halfway: called with its name in the middle of each job.
+        clock: the market's clock.
+        seed: the seed for prices and invented answers.
+        halfway: called with the provider's name in the middle of each job.
 
     Attributes:
-        faked: the blocks whose answers it made up, by demand. Only the final report reads this.
+        faked: the blocks with invented answers, by demand. Only the final report reads this.
     """
 
     def __init__(
@@ -46,14 +46,14 @@ class Seller(Agent):
 
     @on_start
     async def join(self, ctx: Context) -> None:
-        """Opens an account, and says that it is there."""
+        """Open an escrow account, and announce the provider."""
         await EscrowClient(ctx, self._ledger).open(f"{ctx.me}-opens", ctx.me)
         everybody = len(BUYERS) + 1
         await ctx.gather(JoinRequest(), JoinReply, at_least=everybody, at_most=everybody)
 
     @on(words.Demand)
     async def offer(self, message: words.Demand, ctx: Context) -> None:
-        """Offers, unless it has a job in this round."""
+        """Make an offer, unless the provider already has a job in this round."""
         demand, now = decode(message), self._clock()
         assert isinstance(demand, Demand)
         for name, deal in list(self._deals.items()):
@@ -75,11 +75,11 @@ class Seller(Agent):
 
     @on(words.Acceptance)
     async def work(self, message: words.Acceptance, ctx: Context) -> None:
-        """Does the job, if it is the one that was taken and the money is in escrow."""
+        """Do the job if this provider's offer was accepted and the money is in escrow."""
         acceptance = decode(message)
         assert isinstance(acceptance, Acceptance)
         if acceptance.demand in self._late:
-            await ctx.publish(encode(self._late.pop(acceptance.demand)))  # as if the wire had been slow
+            await ctx.publish(encode(self._late.pop(acceptance.demand)))  # simulate a slow network
         deal = self._deals.get(acceptance.demand)
         if deal is None:
             return
@@ -101,19 +101,19 @@ class Seller(Agent):
 
     @on(words.Approval)
     async def paid(self, message: words.Approval, ctx: Context) -> None:
-        """It was paid: the buyer tells that when the ledger has done it."""
+        """Handle the buyer's notice that the ledger has settled the payment."""
         self._tell(decode(message))
         if (deal := self._deals.get(message.demand)) is not None:
             deal.handle(Paid(demand=message.demand), self._clock())
 
     @on(words.Contest)
     async def accused(self, message: words.Contest, ctx: Context) -> None:
-        """It is said to have cheated."""
+        """Handle a dispute about this provider's answers."""
         self._tell(decode(message))
 
     @on(words.Ruling)
     async def judged(self, message: words.Ruling, ctx: Context) -> None:
-        """The arbiter has decided."""
+        """Handle the arbiter's ruling."""
         self._tell(decode(message))
 
     def _tell(self, event: Value) -> None:
@@ -121,7 +121,7 @@ class Seller(Agent):
             deal.handle(event, self._clock())
 
     async def _counted(self, demand: Demand) -> list[int]:
-        """The answers; as many of them made up as it is like."""
+        """Compute the answers. A cheat invents its configured share of them."""
         blocks, rng = asked(demand.work), self._chance(f"{demand.id} made up")
         lies = set(rng.sample(blocks, round(self.kind.fakes * len(blocks))))
         self.faked[demand.id] = sorted(lies)
@@ -129,7 +129,7 @@ class Seller(Agent):
         for number, block in enumerate(blocks):
             if number == len(blocks) // 2:
                 self._halfway(self.kind.name)
-            await asyncio.sleep(0)  # others have something to do as well
+            await asyncio.sleep(0)  # let other tasks run
             counts.append(made_up(block, rng) if block in lies else count(block))
         return counts
 

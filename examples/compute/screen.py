@@ -1,4 +1,4 @@
-"""The report on the screen: the results of the providers, the disputes and the money."""
+"""Prints the providers' results, the disputes and the money."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""``python -m examples.couriers``: see `examples.couriers`.
+"""The command ``python -m examples.couriers``. See `examples.couriers`.
 
-Exit status: 0; 1 when there is no broker; 2 for wrong options; 130 after Ctrl-C.
+The exit status is 0 on success, 1 without a broker, 2 for invalid options and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ MOST_DAYS = 1_000
 
 
 def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     parser = argparse.ArgumentParser(
         prog="python -m examples.couriers",
         description=examples.couriers.__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument("--seed", type=int, default=1, help="of the town and its jobs (default 1)")
-    parser.add_argument("--days", type=int, default=5, metavar="N", help="each with forty other jobs (default 5)")
+    parser.add_argument("--seed", type=int, default=1, help="seed for the town and its jobs (default 1)")
+    parser.add_argument("--days", type=int, default=5, metavar="N", help="number of days (default 5)")
     parser.add_argument("--url", default="memory://couriers", help="the broker (default: memory, in this process)")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the picture")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot as SVG")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
     options = parser.parse_args(words)
     if not 1 <= options.days <= MOST_DAYS:
         parser.error(f"--days {options.days}: use 1 to {MOST_DAYS}")
@@ -55,7 +55,7 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 async def compare(seed: int, days: int, url: str) -> dict[str, list[Day]]:
-    """Each cast's days: the same couriers and the same jobs for all."""
+    """Run all days for each mix of policies, with the same couriers and jobs."""
     town = riders(seed)
     found: dict[str, list[Day]] = {cast.title: [] for cast in casts()}
     for number in range(1, days + 1):
@@ -67,12 +67,12 @@ async def compare(seed: int, days: int, url: str) -> dict[str, list[Day]]:
 
 
 def _loop_for(url: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """In memory, time is virtual: no bid comes too late because the machine is busy. A broker's time is real."""
+    """Use virtual time on ``memory://``, so that a busy machine cannot delay bids. A real broker needs real time."""
     return partial(VirtualTimeLoop, inf) if url.startswith("memory:") else None
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Lives through the days, prints and writes; returns the exit status."""
+    """Run the example, and return the exit status."""
     options = parse(words)
     configure("warning")
     console = Console(width=None if sys.stdout.isatty() else 140)

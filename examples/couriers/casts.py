@@ -1,4 +1,4 @@
-"""Who works on a day: the same eight couriers, under one policy or a mixture."""
+"""The mixes of policies, called casts, under which the same eight couriers work."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ from .v1.couriers_pb2 import Delivery, Receipt
 
 
 def helps(rider: Rider) -> Decorator:
-    """Asks for its cost, and is paid that."""
+    """Return the cooperative policy, which bids the cost."""
     return cooperative(Delivery, Receipt)
 
 
 def competes(rider: Rider) -> Decorator:
-    """Asks for its cost and its markup."""
+    """Return the competitive policy, which bids the cost plus the courier's markup."""
     return competitive(Delivery, Receipt, strategy=asking(rider.markup))
 
 
 def between(weight: float) -> Callable[[Rider], Decorator]:
-    """Asks for its cost and a share of its markup."""
+    """Return a hybrid policy, which bids the cost plus a share of the markup."""
     return lambda rider: hybrid(Delivery, Receipt, weight=weight, strategy=asking(rider.markup))
 
 
 def learns(rider: Rider) -> Decorator:
-    """Competes with the library's default strategy, whose markup follows the market."""
+    """Return the competitive policy with the default strategy, whose markup follows the market."""
     return competitive(Delivery, Receipt)
 
 
@@ -46,12 +46,12 @@ class Cast:
         return self.policies[number % len(self.policies)](rider)
 
     def cooperative(self, number: int) -> bool:
-        """Whether a courier is."""
+        """Return whether a courier is cooperative."""
         return self.policies[number % len(self.policies)] is helps
 
 
 def casts() -> tuple[Cast, ...]:
-    """From all for one to each for itself; the last two compete in other ways."""
+    """Return the casts from fully cooperative to fully competitive, and then two other forms of competition."""
     low = lowest_bid()
     return (
         Cast(title="all cooperative", policies=(helps,), award=low),

@@ -21,11 +21,11 @@ Decorator = Callable[[Deliver], Policy[Delivery, Receipt]]
 
 
 class Courier(Agent):
-    """Keeps its own books.
+    """A courier that records its own jobs and earnings.
 
     Args:
-        rider: its depot and rate.
-        limit: jobs that it does at most.
+        rider: the courier's depot and rate.
+        limit: the maximum number of jobs.
     """
 
     def __init__(self, rider: Rider, limit: int = LIMIT) -> None:
@@ -37,41 +37,41 @@ class Courier(Agent):
 
     @property
     def profit(self) -> float:
-        """Its profit, in cents."""
+        """The courier's profit, in cents."""
         return self.income - self.spent
 
     def fare(self, job: Delivery) -> float | None:
-        """The cost of a job, in cents; None when it has done enough jobs today."""
+        """Return the cost of a job in cents, or None if the courier has reached its daily limit."""
         return float(self.rider.cost(job)) if len(self.done) < self.limit else None
 
     def note(self, job: Delivery, payment: float) -> None:
-        """Writes a job into its books."""
+        """Record a finished job."""
         self.done.append(job.number)
         self.spent += self.rider.cost(job)
         self.income += payment
 
 
 def hired(policy: Decorator) -> type[Courier]:
-    """The couriers of a policy."""
+    """Create a courier class with the given policy."""
 
     class Hired(Courier):
         @policy
         async def deliver(self, job: Delivery, ctx: Context) -> Receipt:
-            """Brings it."""
+            """Deliver the parcel."""
             assert ctx.contract is not None
             self.note(job, ctx.contract.payment)
             return Receipt(number=job.number, courier=ctx.me)
 
         @deliver.cost
         def cost(self, job: Delivery) -> float | None:
-            """The cost, or None."""
+            """Return the cost, or None to refuse the job."""
             return self.fare(job)
 
     return Hired
 
 
 def asking(markup: float) -> Strategy:
-    """A strategy: the cost and a share of it; but the cost alone where the price is made of others' bids."""
+    """Return a strategy that adds a markup. If other bids set the price, the strategy bids the true cost."""
 
     def strategy(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
         return cost if terms.second_price else cost * (1 + markup)

@@ -63,11 +63,11 @@ class Day:
 async def live(
     riders: Sequence[Rider], orders: Sequence[Order], cast: Cast, best: float, url: str, *, limit: int = LIMIT
 ) -> Day:
-    """Lives through a day, on a node of its own.
+    """Run one day on a new node.
 
     Args:
-        best: the greatest welfare that there is to have.
-        limit: jobs that a courier does at most.
+        best: the highest possible welfare.
+        limit: the maximum number of jobs per courier.
     """
     couriers = [hired(cast.policy(number, rider))(rider, limit) for number, rider in enumerate(riders)]
     done: list[Order] = []
@@ -93,7 +93,7 @@ async def live(
 
 
 def average(days: Sequence[Day]) -> Day:
-    """The mean day."""
+    """Return the mean of several days."""
     return Day(
         done=mean(day.done for day in days),
         value=mean(day.value for day in days),

@@ -1,8 +1,8 @@
-"""The best plan for all jobs of a day, with all costs known. Exact.
+"""Computes the optimal plan for a day, with all costs known in advance.
 
-If each job can go to the courier with the lowest cost, that is the best plan. If a courier would have too many, each
-courier counts as several lots, one for each job that it may do, and each job is a bidder: Bertsekas' auction finds the
-best assignment, which for whole numbers is the optimum (`agentbus.market.assign`).
+If every job can go to its cheapest courier, that plan is optimal. Otherwise the plan is an assignment problem, with one
+lot for each job that a courier may do and one bidder for each job. Bertsekas' auction (`agentbus.market.assign`) solves
+this problem exactly for integer costs.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from agentbus.market import assign
 
 
 def least_cost(costs: Sequence[Sequence[int]], limit: int) -> int:
-    """The least cost of doing all of these jobs.
+    """Return the minimum cost of doing all of these jobs.
 
     Args:
-        costs: a row for each job, a column for each courier.
-        limit: the most jobs of a courier; together they can do all.
+        costs: a row for each job, and a column for each courier.
+        limit: the maximum number of jobs per courier. The couriers together must be able to do all jobs.
     """
     return -_greatest(tuple(tuple(-cost for cost in row) for row in costs), limit)
 
 
 def best_welfare(values: Sequence[int], costs: Sequence[Sequence[int]], limit: int) -> int:
-    """The greatest sum of value less cost. A job that costs more than its value is not done, and counts 0."""
+    """Return the maximum total of value minus cost. Jobs that cost more than their value are skipped."""
     gains = (tuple(max(0, value - cost) for cost in row) for value, row in zip(values, costs, strict=True))
     return _greatest(tuple(row for row in gains if max(row)), limit)
 

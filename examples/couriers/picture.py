@@ -1,4 +1,4 @@
-"""The picture: a row for each cast, with the welfare and how it is shared. Pure."""
+"""Plots the welfare of each cast, and how couriers and senders share it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ BAR, BAR_WIDTH, CELL, CELL_WIDTH = 196.0, 330.0, 664.0, 63.0
 
 
 def draw(found: Mapping[str, Day], about: str) -> str:
-    """The SVG of the mean days of all casts, by title. `about`: which days they are."""
+    """Return the SVG for each cast's mean day. `about` describes the run."""
     bottom = TOP + ROW * len(casts())
     paper = Paper(WIDTH, bottom + 58, "what a day of forty jobs was good for under each policy, and who keeps what")
     best = max(day.best for day in found.values())

@@ -1,4 +1,4 @@
-"""The tables on the screen: the result of each cast, and the profit of each courier."""
+"""Prints the result of each cast, and the profit of each courier."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ COLUMNS = ("jobs", "cost", "at least", "ratio", "paid", "couriers keep", "sender
 
 
 def show(console: Console, found: Mapping[str, Day]) -> None:
-    """Prints both tables. `found`: the mean day of each cast, by its title."""
+    """Print both tables. `found` maps each cast's title to its mean day."""
     shared = Table(title="What a day was good for (euros a day)", title_justify="left")
     shared.add_column("")
     for column in COLUMNS:

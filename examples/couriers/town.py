@@ -1,8 +1,8 @@
-"""The town: its couriers, their costs, and the jobs of a day. Pure, from a seed.
+"""Generates the town's couriers, their costs and each day's jobs from a seed.
 
-It is a square of ten kilometres. A courier rides from its depot to the sender, to the receiver, and back. So the cost
-of a job does not depend on earlier jobs. No courier does more than `LIMIT` jobs a day. The best plan is therefore an
-assignment, which `optimum` finds exactly. Money is in whole cents.
+The town is a square with sides of ten kilometres. A courier rides from its depot to the sender, to the receiver, and
+back, so a job's cost does not depend on earlier jobs. No courier does more than `LIMIT` jobs a day. The best plan is
+therefore an assignment, which `optimum` finds exactly. Money is in whole cents.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from .v1.couriers_pb2 import Delivery
 
 JOBS = 40
 LIMIT = 8
-"""Jobs that a courier does on a day at most."""
+"""The maximum number of jobs per courier and day."""
 SIDE_KM = 10.0
 NAMES = ("anna", "bert", "cleo", "dora", "emil", "fred", "gina", "hugo")
 MARKUPS = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0, 1.15)
 """The markup of each courier when it competes, as a share of its cost."""
 RATES = (45, 75)
-"""Cents a kilometre."""
+"""The range of rates, in cents per kilometre."""
 VALUES = (600, 2000)
 """The least and the greatest value of a job for its sender, in cents."""
 
@@ -31,7 +31,7 @@ Point = tuple[float, float]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rider:
-    """The depot and costs of a courier. `rate`: cents a kilometre; `markup`: as a share of its cost."""
+    """A courier's depot and costs. `rate` is in cents per kilometre, and `markup` is a share of the cost."""
 
     name: str
     depot: Point
@@ -39,14 +39,14 @@ class Rider:
     markup: float
 
     def cost(self, job: Delivery) -> int:
-        """Of one job, in cents: there, across and back."""
+        """Return the cost of the round trip for one job, in cents."""
         start, end = (job.from_x, job.from_y), (job.to_x, job.to_y)
         return round((_km(self.depot, start) + _km(start, end) + _km(end, self.depot)) * self.rate)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """A job, and the most that is paid for it, in cents."""
+    """A job, and the highest price that its sender pays, in cents."""
 
     job: Delivery
     value: int
@@ -62,7 +62,7 @@ def riders(seed: int) -> tuple[Rider, ...]:
 
 
 def orders(seed: int, day: int) -> tuple[Order, ...]:
-    """The forty jobs of one day, as they come up."""
+    """Return the forty jobs of one day, in order of arrival."""
     rng = Random(f"jobs {seed} {day}")
     found: list[Order] = []
     for number in range(1, JOBS + 1):

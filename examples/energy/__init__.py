@@ -1,13 +1,13 @@
-"""Energy: sixteen households trade solar power, for one day, in steps of a quarter of an hour.
+"""Sixteen households trade solar power for one day, in steps of 15 minutes.
 
-Some households have solar panels, some also a battery, and some neither. The grid buys power at a low price and sells
-it at a high one. Between these prices, a trade is better for both neighbours. In each step, an auctioneer collects
-orders in three rounds, and matches them by a continuous double auction. The rest is traded with the grid.
+Some households have solar panels, some also have a battery, and some have neither. The grid buys power at a low price
+and sells it at a high price, so a trade between these prices benefits both neighbours. In each step, an auctioneer
+collects orders in three rounds, and matches them in a continuous double auction. The rest is traded with the grid.
 
-At noon one household fails: its node is stopped with an order in the book. The order lapses, and the market goes on.
+At noon, one household's node crashes while it has an order in the book. The order expires, and the market continues.
 
-The program runs the day three times: without the market, with it, and with the failure. Energy is in whole Wh, and
-prices are in hundredths of a cent a kWh. The program checks that none of both is lost::
+The program runs the day three times: without the market, with the market, and with the crash. Energy is in whole Wh,
+and prices are in hundredths of a cent per kWh. The program checks that no energy and no money is lost::
 
     python -m examples.energy
     python -m examples.energy --seed 7 --fail none --svg energy.svg

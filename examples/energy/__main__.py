@@ -1,6 +1,6 @@
-"""``python -m examples.energy``: see `examples.energy`.
+"""The command ``python -m examples.energy``. See `examples.energy`.
 
-Exit status: 0 when the books balance; 1 when not, or when there is no broker; 2 for wrong options; 130 after
+The exit status is 0 if the books balance, 1 if they do not or there is no broker, 2 for invalid options and 130 after
 Ctrl-C.
 """
 
@@ -32,21 +32,21 @@ ALONE, MARKET, FAILED = "alone", "market", "market, one fails"
 
 
 def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     parser = argparse.ArgumentParser(
         prog="python -m examples.energy",
         description=examples.energy.__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument("--seed", type=int, default=1, help="of the street and its day (default 1)")
-    parser.add_argument("--fail", metavar="HOUSE", help="which fails at noon (default: the one that makes most); none")
+    parser.add_argument("--seed", type=int, default=1, help="seed for the street and its day (default 1)")
+    parser.add_argument("--fail", metavar="HOUSE", help="house that fails at noon, or none (default: top producer)")
     parser.add_argument(
-        "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for who is silent (default 1)"
+        "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for a reply (default 1)"
     )
     parser.add_argument("--url", default="memory://energy", help="the broker (default: memory, in this process)")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the picture")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot as SVG")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
     options = parser.parse_args(words)
     makes = {house.name: sum(house.made) for house in street(options.seed)}
     options.fail = options.fail or max(makes, key=lambda name: makes[name])
@@ -61,7 +61,7 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 async def live(options: argparse.Namespace) -> dict[str, Day]:
-    """The day, lived in two ways or three."""
+    """Run the day without the market, with the market, and optionally with a failure."""
     days = {ALONE: alone(options.seed), MARKET: await together(options.seed, options.url, patience_s=options.patience)}
     if options.fail != "none":
         days[FAILED] = await together(options.seed, options.url, fails=options.fail, patience_s=options.patience)
@@ -69,7 +69,7 @@ async def live(options: argparse.Namespace) -> dict[str, Day]:
 
 
 def document(day: Day) -> dict[str, Any]:
-    """A day as JSON: Wh, hundredths of a cent a kWh, euros."""
+    """Return a day as JSON, with energy in Wh, prices in hundredths of a cent per kWh, and bills in euros."""
     books = day.books
     return {
         "bill": books.total("bill") / EURO,
@@ -86,7 +86,7 @@ def document(day: Day) -> dict[str, Any]:
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Lives the day, prints and writes; returns the exit status."""
+    """Run the example, and return the exit status."""
     options = parse(words)
     configure("warning")
     console = Console(width=None if sys.stdout.isatty() else 140)

@@ -1,8 +1,8 @@
-"""The auctioneer's agent: calls all households, waits for their orders for a limited time, and matches them.
+"""The auctioneer calls for orders, waits for them for a limited time, and matches them.
 
-A round is one continuous double auction with the orders in random order. So a faster connection is no advantage, and
-the same seed gives the same day on every broker. An order is valid until its owner is called again. A household that
-does not answer is not called again, and its order lapses.
+Each round is a continuous double auction over the shuffled orders. A faster connection is therefore no advantage, and
+the same seed gives the same day on every broker. An order is valid until the next call. A household that does not
+reply is not called again, and its order expires.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from agentbus.market import Trade as Match
 from .v1.energy_pb2 import Call, Cleared, Filled, JoinReply, JoinRequest, Order, Trade, Turn
 
 MOST = 1_000
-"""Households that may trade."""
+"""The maximum number of households."""
 PATIENCE_S = 1.0
 
 
 class Auctioneer(Agent):
-    """Holds the market.
+    """Runs the market.
 
     Args:
-        seed: the seed of the random order.
-        patience_s: the longest wait for silent households in a round.
+        seed: the seed for shuffling the orders.
+        patience_s: the maximum wait for the households in each round.
     """
 
     def __init__(self, seed: int, patience_s: float = PATIENCE_S) -> None:
@@ -43,7 +43,7 @@ class Auctioneer(Agent):
 
     @rpc(JoinRequest, JoinReply)
     async def join(self, request: JoinRequest, ctx: Context) -> JoinReply:
-        """Somebody wants to be called."""
+        """Register a household."""
         if len(self.members) >= MOST:
             raise Refused(f"{MOST} households trade here already")
         self.members[ctx.sender] = None
@@ -51,7 +51,7 @@ class Auctioneer(Agent):
 
     @rpc(Order, Filled, concurrency=MOST)
     async def order(self, order: Order, ctx: Context) -> Filled:
-        """Takes an order, and answers when the round is over."""
+        """Accept an order, and reply when the round has ended."""
         turn = self._turn
         if turn is None or (order.step, order.round) != (turn.step, turn.round):
             raise Refused(f"round {order.round} of step {order.step} is not open")
@@ -65,7 +65,7 @@ class Auctioneer(Agent):
 
     @rpc(Turn, Cleared)
     async def hold(self, turn: Turn, ctx: Context) -> Cleared:
-        """Holds a round."""
+        """Run one round."""
         if turn.round == 0:
             self._market = DoubleAuction()  # waiting orders are void: energy can't be traded after its time
         self._turn = turn
@@ -91,7 +91,7 @@ class Auctioneer(Agent):
         return cleared
 
     def _void(self, names: Iterable[str]) -> int:
-        """Cancels the waiting orders of these traders; returns the Wh. The id of an order is its trader's name."""
+        """Cancel these traders' open orders, and return their total Wh. An order's id is its trader's name."""
         effects = [each for name in names for each in self._market.handle(Cancel(order_id=name, trader=name), 0.0)]
         return sum(effect.order.quantity for effect in effects if isinstance(effect, Cancelled))
 

@@ -1,7 +1,7 @@
-"""The accounts: the purchases and sales of each house, and a check of their sums. Pure.
+"""Records each house's purchases and sales, and checks that they balance.
 
-Energy is in Wh and prices are in hundredths of a cent a kWh, so money is in hundred-thousandths of a cent: `EURO` of
-them are a euro. All are whole numbers; nothing is rounded.
+Energy is in Wh, and prices are in hundredths of a cent per kWh. Money is therefore in hundred-thousandths of a cent,
+and `EURO` is one euro in that unit. All amounts are integers, so nothing is rounded.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ EURO = 10_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deal:
-    """Two neighbours have traded, in a step."""
+    """A trade between two neighbours in one step."""
 
     step: int
     seller: str
@@ -30,7 +30,7 @@ class Deal:
 
 @dataclass(slots=True, kw_only=True)
 class Account:
-    """The account of a house for the day: Wh and money. `bill`: the amount that it pays; negative if it earns."""
+    """A house's energy and money for the day. `bill` is negative if the house earns money."""
 
     made: int = 0
     used: int = 0
@@ -44,7 +44,7 @@ class Account:
 
 
 class Unbalanced(Exception):
-    """Something was lost, or came from nowhere."""
+    """The energy or the money does not balance."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +66,7 @@ class Books:
     prices: tuple[float | None, ...]
 
     def total(self, what: str) -> int:
-        """The sum of all accounts' attribute of that name."""
+        """Return the sum of this attribute over all accounts."""
         return sum(getattr(account, what) for account in self.accounts.values())
 
     @property
@@ -80,8 +80,7 @@ class Books:
         return 1 - self.total("imported") / self.total("used")
 
     def check(self) -> None:
-        """Raises `Unbalanced` unless each Wh and each hundred-thousandth of a cent has come from somewhere and gone
-        somewhere."""
+        """Raise `Unbalanced` unless energy and money balance exactly."""
         for name, each in self.accounts.items():
             came = each.made + each.bought + each.imported
             went = each.used + each.lost + each.stored + each.sold + each.exported
@@ -94,7 +93,7 @@ class Books:
 
 
 def closed(houses: Sequence[House], deals: Iterable[Deal]) -> Books:
-    """The accounts of a finished day. The grid has bought and sold the rest."""
+    """Return the accounts of a finished day, after the remaining energy has been traded with the grid."""
     deals = tuple(deals)
     accounts = {house.name: Account(stored=house.battery.stored) for house in houses}
     net: dict[tuple[str, int], int] = {}

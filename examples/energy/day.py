@@ -1,4 +1,4 @@
-"""The day, lived alone or with the market: each household on a node of its own."""
+"""Runs one day, with or without the market. Each household has its own node."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Day:
 
 
 def alone(seed: int) -> Day:
-    """Each with the grid only."""
+    """Run a day on which each household trades only with the grid."""
     houses = street(seed)
     for step in range(STEPS):
         for house in houses:
@@ -43,11 +43,11 @@ def alone(seed: int) -> Day:
 
 
 async def together(seed: int, url: str, *, fails: str | None = None, patience_s: float = PATIENCE_S) -> Day:
-    """A day with the market.
+    """Run a day with the market.
 
     Args:
-        fails: the household whose node is stopped at noon, after its order in the first round of the step.
-        patience_s: the longest wait of the auctioneer for silent households.
+        fails: the household whose node crashes at noon, after its first order of that step.
+        patience_s: the auctioneer's maximum wait for the households.
     """
     houses = street(seed)
     deals: list[Deal] = []
@@ -65,7 +65,7 @@ async def together(seed: int, url: str, *, fails: str | None = None, patience_s:
         for step in range(STEPS):
             for number in range(ROUNDS):
                 if fails is not None and (step, number) == (NOON, 1):
-                    await nodes[fails].abort()  # as a crash would: it says nothing
+                    await nodes[fails].abort()  # simulate a crash
                 turn = Turn(step=step, round=number)
                 cleared = await node.request(turn, Cleared, to=AUCTIONEER, timeout_s=patience_s + 10)
                 deals += [

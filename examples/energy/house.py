@@ -1,7 +1,7 @@
-"""A house: its roof, its battery, its use, and its meter. Pure; all energy in whole Wh.
+"""Models a house with its solar panels, battery, consumption and meter. All energy is in whole Wh.
 
-It uses its own energy first. A surplus charges the battery, and a deficit discharges it. The rest is its balance, which
-it trades. If its agent has failed, the battery is not used.
+A house uses its own energy first. A surplus charges the battery, and a deficit discharges it. The house trades the
+remaining balance. If the house's agent has failed, the battery is not used.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from .sky import STEPS, clouds, roof, use
 
 HOUSES = 16
 CHARGED_OF_TEN = 9
-"""Of ten Wh that go into a battery, how many come out."""
+"""The battery returns this many of every ten Wh that it receives."""
 HOURS_TO_FILL = 2
 ROOFS_W = (2_000, 6_000)
 BATTERIES_WH = (3_000, 8_000)
@@ -22,18 +22,18 @@ YEARLY_KWH = (2_000, 5_000)
 
 @dataclass(slots=True, kw_only=True)
 class Battery:
-    """A battery, empty in the beginning. `capacity` and `stored` in Wh."""
+    """A battery that starts empty. `capacity` and `stored` are in Wh."""
 
     capacity: int
     stored: int = 0
 
     @property
     def most(self) -> int:
-        """Wh in and out in a step."""
+        """The maximum charge or discharge in one step, in Wh."""
         return self.capacity // HOURS_TO_FILL // (STEPS // 24)
 
     def charge(self, offered: int) -> tuple[int, int]:
-        """Wh that it takes of those, and Wh of these that are lost."""
+        """Charge the battery, and return the Wh accepted and the Wh lost."""
         room = (self.capacity - self.stored) * 10 // CHARGED_OF_TEN
         taken = min(offered, self.most, room)
         kept = taken * CHARGED_OF_TEN // 10
@@ -41,7 +41,7 @@ class Battery:
         return taken, taken - kept
 
     def discharge(self, wanted: int) -> int:
-        """Wh that it gives of those."""
+        """Discharge the battery, and return the Wh delivered."""
         given = min(wanted, self.most, self.stored)
         self.stored -= given
         return given
@@ -49,7 +49,7 @@ class Battery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """Of a meter, for one step. `taken`, `given`, `lost`: by the battery."""
+    """A meter reading for one step. `taken`, `given` and `lost` refer to the battery."""
 
     made: int
     used: int
@@ -101,7 +101,7 @@ class House:
 
 
 def street(seed: int) -> list[House]:
-    """The houses of a street: of sixteen, six have no panels, five have some, five a battery too."""
+    """Create sixteen houses. Six have no panels, five have panels, and five have panels and a battery."""
     rng = Random(f"street {seed}")
     through = clouds(rng)
     houses: list[House] = []

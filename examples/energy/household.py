@@ -1,8 +1,8 @@
-"""A household's agent: answers each call with an order for its surplus or deficit.
+"""A household replies to each call with an order for its surplus or deficit.
 
-Its quotes are random, between the two prices of the grid, and never a loss for it: the zero-intelligence traders of D.
-K. Gode and S. Sunder, Journal of Political Economy 101 (1993). From round to round it makes better offers, so that in
-the last round all possible trades take place.
+Its quotes are random prices between the grid's two prices, so it never trades at a loss. These are the
+zero-intelligence traders of D. K. Gode and S. Sunder, Journal of Political Economy 101 (1993). The quotes improve with
+each round, so that all possible trades have happened by the last round.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from .v1.energy_pb2 import Call, Filled, JoinReply, JoinRequest, Order
 AUCTIONEER = "auctioneer"
 ROUNDS = 3
 ANSWER_S = 30.0
-"""Seconds that a round may take at most."""
+"""The maximum duration of a round, in seconds."""
 
 
 class Household(Agent):
@@ -36,12 +36,12 @@ class Household(Agent):
 
     @on_start
     async def join(self, ctx: Context) -> None:
-        """Says that it wants to trade."""
+        """Register with the auctioneer."""
         await ctx.request(JoinRequest(), JoinReply, to=AUCTIONEER)
 
     @on(Call)
     async def trade(self, call: Call, ctx: Context) -> None:
-        """Lives through the step, when it begins, and orders."""
+        """Simulate the house at the start of each step, and place an order."""
         if call.round == 0:
             self.left = self.house.live(call.step).balance
         order = Order(step=call.step, round=call.round, sell=self.left > 0, quantity=abs(self.left))
@@ -50,6 +50,6 @@ class Household(Agent):
         self.left += -filled.quantity if order.sell else filled.quantity
 
     def quote(self, number: int, sell: bool) -> int:
-        """A price between the grid's two, nearer to its own limit from round to round."""
+        """Return a price between the grid's two prices, which moves towards the household's limit with each round."""
         reach = (RETAIL - FEED_IN) * (ROUNDS - number) // ROUNDS
         return self._rng.randint(FEED_IN, FEED_IN + reach) if sell else self._rng.randint(RETAIL - reach, RETAIL)

@@ -1,4 +1,4 @@
-"""The picture: the day of the street in three charts, and the bill of each house. Pure."""
+"""Plots the street's day in three charts, and each house's bill."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ WIDTH, HEIGHT = 1180.0, 690.0
 LEFT, RIGHT = 62.0, 740.0
 BILLS, BILLS_END = 930.0, 1150.0
 SUN, EXCHANGE, PRICES = (84.0, 224.0), (272.0, 432.0), (480.0, 620.0)
-"""Where the charts are."""
+"""The positions of the charts."""
 RING = 6.5
-"""The radius of what a house pays when one fails: it is seen around the dot of what it pays else."""
+"""The radius of the ring that marks a house's bill with the failure. The ring surrounds the dot for its normal bill."""
 
 
 class Chart:
-    """One chart over the day.
+    """One chart that spans the day.
 
     Args:
-        top, bottom: where it is.
-        low, high: the values there.
+        top, bottom: the chart's edges on the canvas.
+        low, high: the range of the values.
     """
 
     def __init__(self, paper: Paper, top: float, bottom: float, low: float, high: float) -> None:
@@ -33,7 +33,7 @@ class Chart:
         self._low, self._high = low, high
 
     def at(self, hour: float, value: float) -> tuple[float, float]:
-        """Where a value is."""
+        """Convert a value to canvas coordinates."""
         share = (value - self._low) / (self._high - self._low)
         return LEFT + (RIGHT - LEFT) * hour / 24, self.bottom - (self.bottom - self.top) * share
 
@@ -49,11 +49,11 @@ class Chart:
             self.paper.line((x, self.bottom), (x, self.bottom + 4), FAINT)
 
     def line(self, values: Sequence[float], colour: str, *, dash: str = "", width: float = 2.0) -> None:
-        """A curve, a value a step."""
+        """Draw a curve with one value per step."""
         self.paper.curve(self._points(values), colour, dash=dash, width=width)
 
     def area(self, values: Sequence[float], fill: str, floor: Sequence[float] | None = None) -> None:
-        """What is between two curves."""
+        """Fill the area between two curves."""
         under = self._points(floor or [0.0] * len(values))
         self.paper.area([*self._points(values), *reversed(under)], fill)
 
@@ -62,14 +62,14 @@ class Chart:
 
 
 def draw(alone: Day, market: Day, failed: Day | None, fails: str | None, about: str) -> str:
-    """The SVG.
+    """Return the SVG.
 
     Args:
         alone: the day without a market.
-        market: with it; all went well.
-        failed: the same with a failure, if there was one: it is what the charts show.
-        fails: who failed.
-        about: which day it is.
+        market: the day with the market.
+        failed: the day with a failure, if there was one. The charts then show this day.
+        fails: the household that failed.
+        about: a description of the run.
     """
     paper = Paper(WIDTH, HEIGHT, "sixteen households trade solar energy for a day, and what they pay")
     paper.text(16, 26, "Sixteen households trade what their roofs make", size=15, bold=True)

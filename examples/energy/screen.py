@@ -1,4 +1,4 @@
-"""The tables on the screen: the three days of the street, and the bill of each house."""
+"""Prints the results of the three runs, and each house's bill."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ COLUMNS = ("made", "used", "from neighbours", "from the grid", "to the grid", "l
 
 
 def show(console: Console, days: Mapping[str, Day], fails: str | None) -> None:
-    """Prints both tables. `days`: by title."""
+    """Print both tables. `days` maps each title to its day."""
     console.print(f"The grid sells at {RETAIL / 100:g} cents a kWh, and buys at {FEED_IN / 100:g}.", highlight=False)
     street = Table(title="The street's day (kWh, euros)", title_justify="left")
     street.add_column("")
@@ -47,7 +47,7 @@ def show(console: Console, days: Mapping[str, Day], fails: str | None) -> None:
 
 
 def owns(house: House) -> str:
-    """What it has."""
+    """Describe a house's equipment."""
     if not any(house.made):
         return "no panels"
     return "panels, battery" if house.battery.capacity else "panels"

@@ -1,12 +1,12 @@
-"""Sun and use: the produced and the used energy of a household in each quarter of an hour. Pure.
+"""Models a household's solar production and consumption in each quarter of an hour.
 
-* The sun's height: declination by P. I. Cooper, Solar Energy 12 (1969).
-* What it sends from a clear sky to level ground: ``1098 cos z exp(-0.057 / cos z)`` W/m2 at the zenith angle z, by
+* The sun's height uses the declination formula of P. I. Cooper, Solar Energy 12 (1969).
+* Clear-sky irradiance on level ground is ``1098 cos z exp(-0.057 / cos z)`` W/m2 at the zenith angle z. The model is by
   B. Haurwitz, Journal of Meteorology 2 (1945), as given in M. Reno, C. Hansen, J. Stein, SAND2012-2389 (2012).
-* Clouds: a share of that, which wanders around 0.75 (an assumption of this example's).
-* Panels: level, with losses of a fifth (an assumption).
-* Use: three bells over a floor, fitted to the German standard load profile H0 of a summer workday (VDEW 1999), whose
-  mean is 1: they differ by 0.05 (root mean square). Each household differs from it by chance.
+* Clouds let through a share of the irradiance that varies around 0.75. This is an assumption.
+* Panels are level and lose a fifth of the energy. This is an assumption too.
+* Consumption is a base load plus three bell curves, fitted to the German standard load profile H0 for a summer workday
+  (VDEW 1999). The profile's mean is 1, and the fit's RMS error is 0.05. Each household adds random variation.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ DAY_OF_YEAR = 140
 PERFORMANCE = 0.8
 FLOOR = 0.46
 BELLS = ((0.67, 8.22, 1.98), (0.86, 12.69, 3.12), (0.98, 20.5, 3.73))
-"""Height, hour, width."""
+"""The height, centre hour and width of each bell curve."""
 
 
 def sunshine(hour: float) -> float:
@@ -48,11 +48,11 @@ def clouds(rng: Random) -> list[float]:
 
 
 def roof(peak_w: int, through: list[float]) -> tuple[int, ...]:
-    """Wh that a roof makes in each step.
+    """Return the Wh that a roof produces in each step.
 
     Args:
-        peak_w: under 1,000 W/m2.
-        through: of `clouds`.
+        peak_w: the panels' power at 1,000 W/m2.
+        through: the result of `clouds`.
     """
     hours = [(step + 0.5) * HOURS for step in range(STEPS)]
     return tuple(

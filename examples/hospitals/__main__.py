@@ -1,6 +1,6 @@
-"""``python -m examples.hospitals``: see `examples.hospitals`.
+"""The command ``python -m examples.hospitals``. See `examples.hospitals`.
 
-Exit status: 0; 1 when there is no broker, or a package is missing; 2 for wrong options; 130 after Ctrl-C.
+The exit status is 0 on success, 1 if the broker or a package is missing, 2 for invalid options and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -25,14 +25,12 @@ MOST_DRAWS = 100
 
 
 def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options; ends the program with status 2 when they make no sense."""
+    """Parse the options, and exit with status 2 if they are invalid."""
     options = parser(examples.hospitals)
     options.add_argument(
-        "--draws", type=int, default=5, metavar="N", help="how often the cases are dealt out anew (default 5)"
+        "--draws", type=int, default=5, metavar="N", help="number of random splits of the cases (default 5)"
     )
-    options.add_argument(
-        "--epsilon", type=float, default=2.0, help="the privacy of a case: less is more private (default 2)"
-    )
+    options.add_argument("--epsilon", type=float, default=2.0, help="privacy budget; lower is more private (default 2)")
     found = options.parse_args(words)
     if not 1 <= found.draws <= MOST_DRAWS:
         options.error(f"--draws {found.draws}: use 1 to {MOST_DRAWS}")
@@ -42,7 +40,7 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
 
 
 async def compare(options: argparse.Namespace, console: Console) -> None:
-    """Trains, prints the table and writes the plot."""
+    """Train the models, print the table and write the plot."""
     with console.status("chooses the noise"):
         sigma = noise_for(options.epsilon)
     async with sites(options.url, "hospitals", list(CLINICS), console) as there:
@@ -64,7 +62,7 @@ async def compare(options: argparse.Namespace, console: Console) -> None:
 
 
 def table(trials: Sequence[Trial], epsilon: float) -> Table:
-    """The results: the median, and the least and the greatest of all draws."""
+    """Build a table with the median, minimum and maximum over all draws."""
     found = Table(title=f"Tests of {len(trials)} draws: median (least to greatest)", title_justify="left")
     found.add_column("")
     for column in ("accuracy", "malignant tumours found"):
@@ -76,7 +74,7 @@ def table(trials: Sequence[Trial], epsilon: float) -> Table:
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Runs the example; returns the exit status."""
+    """Run the example, and return the exit status."""
     options = parse(words)
     return finish(compare(options, screen()))
 

@@ -1,4 +1,4 @@
-"""A clinic: a learner that trains on its own cases, with noise if these are to be private."""
+"""A clinic is a learner that trains on its own cases, optionally with noise for differential privacy."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from ..federated import ROUNDS
 from ..logistic import Array, Cases, gradients
 
 SHARE = 0.25
-"""The probability of each case to be used in a step."""
+"""The probability that a case is sampled in a step."""
 STEPS, RATE, CLIP = 5, 0.5, 1.0
 DELTA = 1e-5
 
 
 class Clinic(Learner):
-    """Trains on its cases.
+    """Trains on its own cases.
 
     Args:
-        cases: never leave it.
-        sigma: the noise; 0 for none.
-        seed: draws the cases of a step; None, as privacy needs it: nobody can know them.
+        cases: the training data, which never leave the clinic.
+        sigma: the noise multiplier, or 0 for no noise.
+        seed: the seed for sampling cases. Privacy requires None, so that the samples are unpredictable.
     """
 
     def __init__(self, cases: Cases, *, sigma: float = 0.0, seed: int | None = None) -> None:
@@ -30,12 +30,12 @@ class Clinic(Learner):
         self.rng = np.random.default_rng(seed)
 
     def fit(self, weights: Weights, plan: Plan) -> Update:
-        """Some steps from the weights of all."""
+        """Train for a few steps, starting from the global weights."""
         return Update([practise(weights[0], self.cases, plan["steps"], self.rng, self.sigma)], len(self.cases))
 
 
 def practise(weights: Array, cases: Cases, steps: int, rng: np.random.Generator, sigma: float = 0.0) -> Array:
-    """The weights after some steps of gradient descent, each with some of the cases."""
+    """Return the weights after a few steps of minibatch gradient descent."""
     batch = SHARE * len(cases)
     for _ in range(steps):
         single = gradients(weights, cases.pick(rng.random(len(cases)) < SHARE))
@@ -48,5 +48,5 @@ def practise(weights: Array, cases: Cases, steps: int, rng: np.random.Generator,
 
 
 def noise_for(epsilon: float) -> float:
-    """The sigma that keeps each case private to this epsilon in a whole training; the same in all clinics."""
+    """Return the sigma that gives each case this epsilon over a whole training run. All clinics use the same sigma."""
     return sigma_for(epsilon, sample=SHARE, rounds=ROUNDS * STEPS, delta=DELTA)

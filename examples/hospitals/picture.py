@@ -1,4 +1,4 @@
-"""The picture: how good each kind of training is, and how fast the clinics get there together. Pure."""
+"""Plots the accuracy of each kind of training, and the progress of federated training."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BOTTOM = TOP + ROW * len(KINDS)
 
 
 def names(epsilon: float) -> dict[str, str]:
-    """What each kind is called."""
+    """Return the label of each kind of training."""
     alone = {name: f"{name} alone, {cases} cases" for name, cases in CLINICS.items()}
     return alone | {TOGETHER: "all together", POOLED: "all data pooled", PRIVATE: f"together, epsilon {epsilon:g}"}
 

@@ -1,4 +1,4 @@
-"""The cases: which are for all to see, which test the models, and which clinic has which of the others."""
+"""Splits the cases into public cases, test cases and the clinics' training cases."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ PUBLISHED, TESTS = 49, 160
 
 
 class Records(NamedTuple):
-    """The cases, in parts that do not change.
+    """The fixed split of the cases.
 
     Attributes:
-        tests: those that the models are tried on.
-        clinics: those that are dealt out to the clinics.
+        tests: the cases on which the models are evaluated.
+        clinics: the cases that are distributed among the clinics.
     """
 
     tests: Cases
@@ -32,7 +32,7 @@ class Records(NamedTuple):
 
 @cache
 def records() -> Records:
-    """Reads them. The features' scale comes from `PUBLISHED` cases that nobody trains on, so it tells of no patient."""
+    """Load the cases. Features are scaled by `PUBLISHED` cases that nobody trains on, so the scale leaks nothing."""
     table: Array = np.loadtxt(FILE, delimiter=",", skiprows=1)
     table = np.random.default_rng(0).permutation(table)
     x, malignant = table[:, :-1], 1 - table[:, -1]
@@ -44,7 +44,7 @@ def records() -> Records:
 
 
 def deal(draw: int) -> dict[str, Cases]:
-    """Each clinic's cases, by its name. `draw`: a number for each way to deal them out."""
+    """Return each clinic's cases by name. Each value of `draw` gives a different random split."""
     cases = records().clinics
     order = np.random.default_rng(draw).permutation(len(cases))
     ends = np.cumsum(list(CLINICS.values()))[:-1]

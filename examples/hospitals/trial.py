@@ -15,14 +15,14 @@ from .records import CLINICS, deal, records
 
 TOGETHER, POOLED, PRIVATE = "together", "pooled", "private"
 KINDS = (*CLINICS, TOGETHER, POOLED, PRIVATE)
-"""What is compared: each clinic alone, by its name, and the other three."""
+"""The kinds of training: each clinic alone, under its name, and the other three."""
 
 Trial = dict[str, list[Score]]
-"""The scores of each kind; for together and private after each round, for the others that of the end."""
+"""The scores for each kind of training. Federated runs have a score per round, and the others only a final score."""
 
 
 async def attempt(sites: Sites, draw: int, sigma: float) -> Trial:
-    """Trains in all ways, with one way to deal out the cases."""
+    """Run all kinds of training on one split of the cases."""
     clinics, tests = deal(draw), records().tests
     features: int = tests.x.shape[1]
     judge = partial(score, cases=tests)
@@ -41,7 +41,7 @@ async def attempt(sites: Sites, draw: int, sigma: float) -> Trial:
 
 
 def spread(trials: Sequence[Trial], kind: str, measure: str = "accuracy", at: int = -1) -> tuple[float, float, float]:
-    """The least, the median and the greatest of a measure over all trials; `at`: the round."""
+    """Return the minimum, median and maximum of a measure over all trials, at round `at`."""
     values: list[float] = [getattr(trial[kind][at], measure) for trial in trials]
     return min(values), median(values), max(values)
 

@@ -1,6 +1,9 @@
-"""Every ```python block of docs/ and the examples' pages runs: a file's blocks top to bottom, in one namespace, in a
-process of its own, against brokers of its own. Those of docs/ run after an install, without the checkout. (The block of
-README.md runs in tests/test_install.py.)"""
+"""The Python blocks of docs/ and of the examples' pages run.
+
+A page's blocks run from top to bottom as one program, in a separate process with its own brokers. Pages of docs/ run
+against an installed wheel, without the checkout. The tutorial's steps run as separate files. The blocks of README.md
+run in tests/test_install.py.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,9 @@ from tests.wheel import unpacked
 ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 WRITTEN = (*sorted((ROOT / "docs").rglob("*.md")), *sorted((ROOT / "examples").rglob("*.md")))
-PAGES = [path for path in WRITTEN if BLOCK.search(path.read_text())]
+TUTORIAL = ROOT / "docs" / "tutorial.md"
+PAGES = [path for path in WRITTEN if path != TUTORIAL and BLOCK.search(path.read_text())]
+STEPS = re.findall(r"^## (\d+)\. (.*?)(?=^## )", TUTORIAL.read_text(), re.DOTALL | re.MULTILINE)
 
 
 def program(page: Path) -> str:
@@ -55,5 +60,23 @@ def test_the_code_of_the_page_runs(page: Path, tmp_path: Path, installed: Mappin
     assert done.returncode == 0, f"{page.name}:\n{done.stdout}\n{done.stderr}"
 
 
+@pytest.mark.parametrize("step", [text for _, text in STEPS], ids=[number for number, _ in STEPS])
+def test_a_tutorial_step_runs_as_its_own_file_and_prints_what_the_page_shows(step, tmp_path, installed):
+    [code] = BLOCK.findall(step)
+    (tmp_path / "step.py").write_text(code)
+    done = subprocess.run(
+        [sys.executable, "-S", "-W", "error", "step.py"],
+        cwd=tmp_path,
+        env={**installed, "AGENTBUS_HOME": str(tmp_path / "home")},
+        capture_output=True,
+        text=True,
+        timeout=150,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    assert done.stdout == "".join(re.findall(r"^```text\n(.*?)^```$", step, re.DOTALL | re.MULTILINE))
+
+
 def test_pages_were_found() -> None:
+    assert len(STEPS) == len(BLOCK.findall(TUTORIAL.read_text())) >= 8
     assert len(PAGES) >= 5

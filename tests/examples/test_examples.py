@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from tests.examples.programs import ROOT, Done, run
+from tests.examples.programs import ROOT, Done, environment, run
 from tests.nats_server import NatsServer
 
 HELLO = "Hello, world! I am greeter, you are visitor."
 
 
-def test_the_list_in_the_package_is_the_files_there_are() -> None:
-    listed = re.findall(r"^\d+\. `(e\d\d_\w+)`", (ROOT / "examples" / "__init__.py").read_text(), re.MULTILINE)
-    assert listed == sorted(path.stem for path in (ROOT / "examples").glob("e[0-9][0-9]_*.py"))
-    assert len(listed) == 8
+def test_the_readme_has_a_line_for_each_example() -> None:
+    folder = ROOT / "examples"
+    listed = re.findall(r"^\| \[`(\w+)`\]", (folder / "README.md").read_text(), re.MULTILINE)
+    programs = [path.stem for path in folder.glob("e[0-9][0-9]_*.py")]
+    programs += [path.parent.name for path in folder.glob("*/__main__.py")]
+    assert sorted(listed) == sorted(programs)
+
+
+def test_an_example_runs_as_a_file_from_another_folder(tmp_path: Path, broker: NatsServer) -> None:
+    command = [sys.executable, ROOT / "examples" / "e01_hello.py"]
+    variables = {**environment(tmp_path, broker.url), "PYTHONPATH": ""}
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines() == [HELLO]
 
 
 def lines(done: Done) -> list[str]:

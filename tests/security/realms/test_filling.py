@@ -81,7 +81,7 @@ async def test_ever_new_epochs_of_an_enrolled_node_keep_nobody_from_working(worl
 
 
 async def test_who_fills_it_under_its_own_name_is_purged_and_work_goes_on(world: World) -> None:
-    """What is not prevented (KNOWN_LIMITATIONS.md), and what helps."""
+    """What is not prevented (see the limits in docs/guides/identities.md), and what helps."""
     worker = Worker()
     async with (
         world.enroller(),
