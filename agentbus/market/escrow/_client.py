@@ -21,6 +21,7 @@ from ...errors import (
     EscrowRefused,
     NoResponders,
     NotConnected,
+    SchemaMismatch,
     StorageFailed,
     TooFewReplies,
 )
@@ -97,21 +98,45 @@ class EscrowClient:
         return await self.do(transaction, Transfer(payer=payer, payee=payee, amount=amount))
 
     async def hold(
-        self, transaction: str, payer: str, payee: str, amount: int, *, for_s: float, arbiter: str = ""
+        self,
+        transaction: str,
+        payer: str,
+        payee: str,
+        amount: int,
+        *,
+        for_s: float,
+        arbiter: str = "",
+        disputable: bool = False,
     ) -> Receipt:
         """Sets the payer's money aside for the payee. The transaction's id is the name of the hold.
 
         Args:
             for_s: the time after which the payer may take it back, seconds.
             arbiter: the agent that decides a dispute. Without one, disputes are impossible.
+            disputable: whether the rest of a partial settlement stays held until the hold expires or the payee calls
+                `accept`. Without it, a settlement of any amount ends the hold and the payee's right to dispute.
         """
         with suppress(TypeError, ValueError):  # an invalid value is refused later, with its name
             for_s = float(for_s)
-        return await self.do(transaction, Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter))
+        hold = Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter, disputable=bool(disputable))
+        receipt = await self.do(transaction, hold)
+        if disputable and isinstance(receipt.command, Hold) and not receipt.command.disputable:
+            raise SchemaMismatch(
+                f"hold {transaction!r} was created, but is not disputable, because the ledger's writer runs an older "
+                "release. Upgrade the nodes that host the ledger"
+            )
+        return receipt
 
     async def settle(self, transaction: str, hold: str, amount: int) -> Receipt:
-        """Pay this amount of a hold to the payee, and return the rest. Only the payer's owner may call this."""
+        """Pay this amount of a hold to the payee, and return the rest. Only the payer's owner may call this.
+
+        The rest of a disputable hold stays held until the hold expires or the payee accepts.
+        """
         return await self.do(transaction, Settle(hold=hold, amount=amount))
+
+    async def accept(self, transaction: str, hold: str) -> Receipt:
+        """Accept a partial settlement as the payee's owner. This is a `refund` of the rest of the hold."""
+        return await self.refund(transaction, hold)
 
     async def refund(self, transaction: str, hold: str) -> Receipt:
         """Return a hold to the payer. The payee's owner may always call this, and the payer's owner after expiry."""

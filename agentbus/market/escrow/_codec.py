@@ -70,6 +70,10 @@ __all__ = [
 ]
 
 _REASONS = {str(reason): reason for reason in Reason}
+_DISPUTABLE = {HoldState.OPEN.value: 6, HoldState.DISPUTED.value: 7}
+"""The stored states of a running disputable hold. A writer of an earlier release refuses them, instead of paying the
+settled part again."""
+_PLAIN = {stored: state for state, stored in _DISPUTABLE.items()}
 
 # -- requests and replies ------------------------------------------------------------------------------------------
 
@@ -194,6 +198,7 @@ def _read_account(read: EscrowAccount) -> Account | None:
 
 
 def _held(held: Held) -> EscrowHeld:
+    state = held.state.value
     return EscrowHeld(
         id=held.id,
         payer=held.payer,
@@ -201,15 +206,16 @@ def _held(held: Held) -> EscrowHeld:
         amount=held.amount,
         expires_s=held.expires_s,
         arbiter=held.arbiter,
-        state=held.state.value,  # pyright: ignore[reportArgumentType]
+        state=_DISPUTABLE.get(state, state) if held.disputable else state,  # pyright: ignore[reportArgumentType]
         paid=held.paid,
         ended_by=held.ended_by,
+        disputable=held.disputable,
     )
 
 
 def _read_held(read: EscrowHeld) -> Held | None:
     try:
-        state = HoldState(read.state)
+        state = HoldState(_PLAIN.get(read.state, read.state))
     except ValueError:
         return None
     running = state in (HoldState.OPEN, HoldState.DISPUTED)
@@ -227,6 +233,7 @@ def _read_held(read: EscrowHeld) -> Held | None:
         state=state,
         paid=read.paid,
         ended_by=read.ended_by,
+        disputable=read.disputable,
     )
 
 
@@ -283,6 +290,7 @@ def _write_command(request: EscrowRequest, command: Command) -> None:
             request.open.CopyFrom(EscrowOpen(account=account))
         case Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter):
             hold = EscrowHold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter)
+            hold.disputable = command.disputable
             request.hold.CopyFrom(hold)
         case Settle(hold=name, amount=amount):
             request.settle.CopyFrom(EscrowSettle(hold=name, amount=amount))
@@ -304,7 +312,12 @@ def _read_command(request: EscrowRequest) -> Command | None:
         case "hold":
             asked = request.hold
             return Hold(
-                payer=asked.payer, payee=asked.payee, amount=asked.amount, for_s=asked.for_s, arbiter=asked.arbiter
+                payer=asked.payer,
+                payee=asked.payee,
+                amount=asked.amount,
+                for_s=asked.for_s,
+                arbiter=asked.arbiter,
+                disputable=asked.disputable,
             )
         case "settle":
             return Settle(hold=request.settle.hold, amount=request.settle.amount)

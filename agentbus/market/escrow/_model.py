@@ -93,6 +93,7 @@ class Hold:
     Attributes:
         for_s: the time after which the payer may take it back, seconds.
         arbiter: the agent that decides a dispute. Without one, disputes are impossible.
+        disputable: whether the rest of a partial settlement stays held until the hold expires or the payee accepts.
     """
 
     payer: str
@@ -100,6 +101,7 @@ class Hold:
     amount: int
     for_s: float
     arbiter: str = ""
+    disputable: bool = False
 
     def __post_init__(self) -> None:
         settle_whole(self, "amount")
@@ -182,6 +184,7 @@ class Held:
         expires_s: the time from which the payer may take it back: seconds since 1970, by the writer's clock.
         paid: the amount that the payee got.
         ended_by: the id of the transaction that ended it.
+        disputable: whether a partial settlement leaves the hold open.
     """
 
     id: str
@@ -193,11 +196,12 @@ class Held:
     state: HoldState = HoldState.OPEN
     paid: int = 0
     ended_by: str = ""
+    disputable: bool = False
 
     @property
     def balance(self) -> int:
         """The amount that is still held."""
-        return self.amount if self.state in (HoldState.OPEN, HoldState.DISPUTED) else 0
+        return self.amount - self.paid if self.state in (HoldState.OPEN, HoldState.DISPUTED) else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,4 +338,7 @@ def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
             return Refusal(party=transaction, reason=Reason.NOT_A_DURATION, text=text)
         if command.arbiter and not is_name(command.arbiter):
             return Refusal(party=transaction, reason=Reason.NOT_A_NAME, text=wrong_name("arbiter", command.arbiter))
+        if command.disputable and not command.arbiter:
+            text = "disputable=True needs an agent that decides disputes. Add arbiter="
+            return Refusal(party=transaction, reason=Reason.NO_ARBITER, text=text)
     return None

@@ -120,6 +120,7 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
         amount=command.amount,
         expires_s=now + command.for_s,
         arbiter=command.arbiter,
+        disputable=command.disputable,
     )
     entries = (Entry(payer.name, -held.amount), Entry(hold_account(held.id), held.amount))
     return Posting(entries, {**_moved(payer, -held.amount), hold_key(held.id): held})
@@ -151,7 +152,7 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
                     held.id, Reason.NOT_YOURS, f"hold {held.id!r} can be settled only by the owner of {payer.name!r}"
                 )
         case Refund():
-            paid, state = 0, HoldState.REFUNDED
+            paid, state = 0, HoldState.SETTLED if held.paid else HoldState.REFUNDED
             _refundable(held, by, payer, payee, now)
         case Resolve():
             paid, state = command.amount, HoldState.RESOLVED
@@ -165,17 +166,20 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
                 )
     if held.state is HoldState.DISPUTED and not isinstance(command, Resolve):
         raise _CommandRefused(held.id, Reason.FROZEN, f"hold {held.id!r} is disputed: {held.arbiter!r} decides")
-    if paid > held.amount:
+    if paid > held.balance:
         raise _CommandRefused(
-            held.id, Reason.TOO_LARGE, f"hold {held.id!r} has only {held.amount}. Pay at most that amount"
+            held.id, Reason.TOO_LARGE, f"hold {held.id!r} has only {held.balance}. Pay at most that amount"
         )
-    entries = [Entry(hold_account(held.id), -held.amount)]
+    if isinstance(command, Settle) and held.disputable and paid < held.balance and now < held.expires_s:
+        part = (Entry(hold_account(held.id), -paid), Entry(payee.name, paid))
+        return Posting(part, {**_moved(payee, paid), hold_key(held.id): replace(held, paid=held.paid + paid)})
+    entries = [Entry(hold_account(held.id), -held.balance)]
     records: dict[str, Record] = {}
-    for account, amount in ((payee, paid), (payer, held.amount - paid)):
+    for account, amount in ((payee, paid), (payer, held.balance - paid)):
         if amount:
             entries.append(Entry(account.name, amount))
             records |= _moved(account, amount)
-    records[hold_key(held.id)] = replace(held, state=state, paid=paid, ended_by=transaction)
+    records[hold_key(held.id)] = replace(held, state=state, paid=held.paid + paid, ended_by=transaction)
     return Posting(tuple(entries), records)
 
 

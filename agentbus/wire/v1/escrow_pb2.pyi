@@ -14,12 +14,16 @@ class EscrowHoldState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ESCROW_HOLD_STATE_SETTLED: _ClassVar[EscrowHoldState]
     ESCROW_HOLD_STATE_REFUNDED: _ClassVar[EscrowHoldState]
     ESCROW_HOLD_STATE_RESOLVED: _ClassVar[EscrowHoldState]
+    ESCROW_HOLD_STATE_DISPUTABLE_OPEN: _ClassVar[EscrowHoldState]
+    ESCROW_HOLD_STATE_DISPUTABLE_DISPUTED: _ClassVar[EscrowHoldState]
 ESCROW_HOLD_STATE_UNSPECIFIED: EscrowHoldState
 ESCROW_HOLD_STATE_OPEN: EscrowHoldState
 ESCROW_HOLD_STATE_DISPUTED: EscrowHoldState
 ESCROW_HOLD_STATE_SETTLED: EscrowHoldState
 ESCROW_HOLD_STATE_REFUNDED: EscrowHoldState
 ESCROW_HOLD_STATE_RESOLVED: EscrowHoldState
+ESCROW_HOLD_STATE_DISPUTABLE_OPEN: EscrowHoldState
+ESCROW_HOLD_STATE_DISPUTABLE_DISPUTED: EscrowHoldState
 
 class EscrowRequest(_message.Message):
     __slots__ = ("ledger", "transaction", "open", "transfer", "hold", "settle", "refund", "dispute", "resolve")
@@ -60,18 +64,20 @@ class EscrowTransfer(_message.Message):
     def __init__(self, payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ...) -> None: ...
 
 class EscrowHold(_message.Message):
-    __slots__ = ("payer", "payee", "amount", "for_s", "arbiter")
+    __slots__ = ("payer", "payee", "amount", "for_s", "arbiter", "disputable")
     PAYER_FIELD_NUMBER: _ClassVar[int]
     PAYEE_FIELD_NUMBER: _ClassVar[int]
     AMOUNT_FIELD_NUMBER: _ClassVar[int]
     FOR_S_FIELD_NUMBER: _ClassVar[int]
     ARBITER_FIELD_NUMBER: _ClassVar[int]
+    DISPUTABLE_FIELD_NUMBER: _ClassVar[int]
     payer: str
     payee: str
     amount: int
     for_s: float
     arbiter: str
-    def __init__(self, payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., for_s: _Optional[float] = ..., arbiter: _Optional[str] = ...) -> None: ...
+    disputable: bool
+    def __init__(self, payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., for_s: _Optional[float] = ..., arbiter: _Optional[str] = ..., disputable: bool = ...) -> None: ...
 
 class EscrowSettle(_message.Message):
     __slots__ = ("hold", "amount")
@@ -164,7 +170,7 @@ class EscrowAccount(_message.Message):
     def __init__(self, name: _Optional[str] = ..., owner: _Optional[str] = ..., balance: _Optional[int] = ..., issuer: bool = ...) -> None: ...
 
 class EscrowHeld(_message.Message):
-    __slots__ = ("id", "payer", "payee", "amount", "expires_s", "arbiter", "state", "paid", "ended_by")
+    __slots__ = ("id", "payer", "payee", "amount", "expires_s", "arbiter", "state", "paid", "ended_by", "disputable")
     ID_FIELD_NUMBER: _ClassVar[int]
     PAYER_FIELD_NUMBER: _ClassVar[int]
     PAYEE_FIELD_NUMBER: _ClassVar[int]
@@ -174,6 +180,7 @@ class EscrowHeld(_message.Message):
     STATE_FIELD_NUMBER: _ClassVar[int]
     PAID_FIELD_NUMBER: _ClassVar[int]
     ENDED_BY_FIELD_NUMBER: _ClassVar[int]
+    DISPUTABLE_FIELD_NUMBER: _ClassVar[int]
     id: str
     payer: str
     payee: str
@@ -183,7 +190,8 @@ class EscrowHeld(_message.Message):
     state: EscrowHoldState
     paid: int
     ended_by: str
-    def __init__(self, id: _Optional[str] = ..., payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., expires_s: _Optional[float] = ..., arbiter: _Optional[str] = ..., state: _Optional[_Union[EscrowHoldState, str]] = ..., paid: _Optional[int] = ..., ended_by: _Optional[str] = ...) -> None: ...
+    disputable: bool
+    def __init__(self, id: _Optional[str] = ..., payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., expires_s: _Optional[float] = ..., arbiter: _Optional[str] = ..., state: _Optional[_Union[EscrowHoldState, str]] = ..., paid: _Optional[int] = ..., ended_by: _Optional[str] = ..., disputable: bool = ...) -> None: ...
 
 class EscrowHead(_message.Message):
     __slots__ = ("token", "writer", "issuer", "batches", "transactions")
