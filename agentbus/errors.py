@@ -23,7 +23,8 @@
     |   |-- Busy                    the mailbox is full, or the agent is stopping             retry
     |   |-- Refused                 the agent declined the request
     |   |   |-- EscrowRefused         the escrow ledger declined a transaction: `reason`
-    |   |   `-- BudgetExceeded        a model call would exceed its budget
+    |   |   |-- UnknownTab            this process of a seller does not have the buyer's tab
+    |   |   `-- BudgetExceeded        a model call or a hired call would exceed its limit
     |   |-- HandlerFailed           the handler raised an exception: `error_type`, `text`
     |   |   `-- TurnCancelled         a durable turn was cancelled
     |   |-- SchemaMismatch          the receiver does not know the type, or cannot parse it
@@ -122,6 +123,7 @@ __all__ = [
     "TurnCancelled",
     "Unauthorized",
     "UnknownScheme",
+    "UnknownTab",
 ]
 
 
@@ -363,14 +365,30 @@ class EscrowRefused(Refused):
         self.reason = reason
 
 
+class UnknownTab(Refused):
+    """A request to a priced behavior names a tab that this process of the seller does not have. No work was done.
+
+    Remedy:
+        Open a new tab. `agentbus.hire.hire` does this automatically.
+    """
+
+
 class BudgetExceeded(Refused):
-    """A call to a language model could cost more than its budget has left. The call was not made.
+    """A call to a language model could cost more than its budget has left, and was not made. Or a hired call or a
+    computation has reached its `limit`.
 
     Remedy:
         Increase the budget's limit. `agentbus budget ls` shows what was spent, and what killed processes have reserved.
+
+    Attributes:
+        results: For `agentbus.hire.compute`, the results on which two providers have agreed, by the chunk's index.
     """
 
     code = 402
+
+    def __init__(self, *args: object, results: Mapping[int, bytes] | None = None) -> None:
+        super().__init__(*args)
+        self.results = dict(results or {})
 
 
 class HandlerFailed(RequestFailed):
@@ -714,7 +732,9 @@ TRAVELLING: Mapping[str, type[AgentBusError]] = {
     )
 }
 """The errors that keep their type when another agent replies with them, by name."""
-FINER: Mapping[str, type[AgentBusError]] = {kind.__name__: kind for kind in (StorageFull, Conflict, NotYetTrusted)}
+FINER: Mapping[str, type[AgentBusError]] = {
+    kind.__name__: kind for kind in (StorageFull, Conflict, NotYetTrusted, UnknownTab)
+}
 """Subclasses that also keep their type.
 
 So that older nodes understand them, they are sent as their base class in `TRAVELLING`, with their own name as

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar, cast
+from typing import Any, Generic, Literal, Protocol, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -121,6 +121,19 @@ class OnSpec(Spec):
     backoff: Backoff = field(default_factory=lambda: Backoff(max_s=LONGEST_PAUSE_S))
 
 
+class Meter(Protocol):
+    """Charges for the requests of an `@rpc`. `agentbus.hire` implements it."""
+
+    @property
+    def behaviors(self) -> Mapping[str, Any]:
+        """The behaviors that the agent's class needs in addition, by name."""
+        ...
+
+    def wrap(self, agent: Any, spec: RpcSpec, method: Callable[..., Any]) -> Callable[..., Any]:
+        """Returns the function that handles requests in place of the bound method."""
+        ...
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RpcSpec(Spec):
     """The settings of an `@rpc` behavior, which answers requests.
@@ -135,6 +148,7 @@ class RpcSpec(Spec):
         key_scope: whether `key` applies within the node or across the realm. None if the program did not choose.
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
+        meter: charges for the requests, if the behavior has a price.
     """
 
     reply: MessageType
@@ -146,6 +160,7 @@ class RpcSpec(Spec):
     key_scope: KeyScope | None = None
     unread_s: float | None = UNREAD_S
     durable: bool = False
+    meter: Meter | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,10 +198,15 @@ class EverySpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LifecycleSpec:
-    """The settings of an `@on_start` or `@on_stop` hook."""
+    """The settings of an `@on_start` or `@on_stop` hook.
+
+    Attributes:
+        last: whether a start hook runs after the others, including the hooks of subclasses.
+    """
 
     name: str
     when: Literal["start", "stop"]
+    last: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,6 +9,7 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import suppress
 from copy import copy
+from dataclasses import replace
 from typing import Any, Generic, TypeVar, cast, overload
 
 from google.protobuf.message import Message
@@ -23,6 +24,7 @@ from ._behavior_specs import (
     EverySpec,
     LifecycleSpec,
     LifespanSpec,
+    Meter,
     OnSpec,
     PolicySpec,
     RpcSpec,
@@ -42,13 +44,16 @@ that has the method gets each of these behaviors once.
 """
 NEEDS = "__agentbus_needs__"
 """The attribute through which a decorator from another package names the approval that a method requires."""
+METER = "__agentbus_meter__"
+"""The attribute through which `@priced` passes its `Meter` to the `@rpc` above it."""
 
 
 class Rpc(Generic[Q, R]):
     """The descriptor that `@rpc` creates. It is an `Endpoint` on the class and a bound method on an instance."""
 
     def __init__(self, function: Answer[Any, Q, R], spec: RpcSpec, request: type[Q], reply: type[R]) -> None:
-        self.spec = spec
+        meter: Meter | None = getattr(function, METER, None)
+        self.spec = spec if meter is None else _metered(spec, meter)
         self.endpoint: Endpoint[Q, R] = Endpoint(function.__qualname__, request, reply)
         self._function = function
         self.__doc__ = function.__doc__
@@ -72,6 +77,21 @@ class Rpc(Generic[Q, R]):
         wrapped = copy(self)
         wrapped._function = function
         return wrapped
+
+    def with_meter(self, meter: Meter) -> Rpc[Q, R]:
+        """Returns a copy of this descriptor whose requests are charged."""
+        charged = copy(self)
+        charged.spec = _metered(self.spec, meter)
+        return charged
+
+
+def _metered(spec: RpcSpec, meter: Meter) -> RpcSpec:
+    if spec.durable:
+        raise DefinitionError(
+            f"{spec.name}: @priced cannot be combined with durable=, because a durable turn continues without its "
+            "buyer. Remove one of them."
+        )
+    return replace(spec, meter=meter)
 
 
 def add(function: Any, spec: AnySpec) -> None:
@@ -129,6 +149,8 @@ def bring(cls: type, root: type) -> None:
             if brought and function is not member:
                 text = f"{cls.__qualname__}: {function.__name__!r} is static: write `async def name(self, ...)`"
                 raise DefinitionError(text)
+            if isinstance(member, Rpc) and member.spec.meter is not None:
+                brought = dict(member.spec.meter.behaviors)
             for name, behavior in brought.items():
                 if inspect.getattr_static(cls, name, behavior) is not behavior:
                     raise DefinitionError(f"{cls.__qualname__}.{name}: agentbus needs this name. Rename it.")
@@ -150,7 +172,7 @@ def specs_of(cls: type) -> Behaviors:
         on=tuple(spec for spec in found if isinstance(spec, OnSpec)),
         rpc=rpcs,
         every=tuple(spec for spec in found if isinstance(spec, EverySpec)),
-        start=tuple(spec for spec in lifecycle if spec.when == "start"),
+        start=tuple(sorted((spec for spec in lifecycle if spec.when == "start"), key=lambda spec: spec.last)),
         stop=tuple(spec for spec in lifecycle if spec.when == "stop"),
         lifespans=tuple(spec for spec in found if isinstance(spec, LifespanSpec)),
         needs=tuple(sorted({spec.approval for spec in rpcs if spec.approval} | _needs_in(members))),
@@ -175,6 +197,10 @@ def _specs_in(cls: type, member: object) -> tuple[AnySpec, ...]:
         specs: tuple[AnySpec, ...] = (cast("Rpc[Any, Any]", member).spec,)
     else:
         specs = getattr(getattr(member, "__func__", member), MARK, ())
+        if inspect.isfunction(member) and hasattr(member, METER):
+            raise DefinitionError(
+                f"{cls.__qualname__}.{member.__name__}: only requests can have a price. Write @rpc(...) above @priced."
+            )
     for spec in specs:
         if isinstance(spec, LifespanSpec) and len(specs) > 1:
             raise DefinitionError(

@@ -85,12 +85,14 @@ class Cause(NamedTuple):
         first: The id of the chain's first message.
         budget: The budget that pays, if any.
         trace: The W3C traceparent that arrived with the causing message; empty if there was none.
+        tab: The tab on which a request is charged (`agentbus.hire`). Further messages do not inherit it.
     """
 
     message: str = ""
     first: str = ""
     budget: Payment | None = None
     trace: str = ""
+    tab: str = ""
 
 
 NO_CAUSE = Cause()
@@ -117,9 +119,9 @@ def cause_bytes(cause: Cause | str) -> int:
     """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
-    message, first, budget, trace = cause
-    texts = message + first + trace
-    size = CAUSE_BYTES
+    message, first, budget, trace, tab = cause
+    texts = message + first + trace + tab
+    size = CAUSE_BYTES + (3 if tab else 0)
     if budget is not None:
         texts += budget.name + budget.owner + budget.turn + budget.keeper
         size += PAYMENT_BYTES + len(budget.signature)
@@ -262,10 +264,12 @@ def encode_frame(frame: Frame) -> bytes:
         if window:
             wire.window = window
     for cause, count in frame.causes:
-        message, first, budget, _ = cause
+        message, first, budget, _, tab = cause
         added = wire.causes.add(message=message, first="" if first == message else first, count=count)
         if budget is not None:
             added.budget, added.owner, added.turn, added.keeper, added.since_s, added.signature = budget
+        if tab:
+            added.tab = tab
     return wire.SerializeToString()
 
 
@@ -366,7 +370,13 @@ def decode_frame(body: bytes) -> Frame:
     if causes := wire.causes:
         frame.causes = [
             (
-                Cause(cause.message, cause.first or cause.message, _payment(cause) if cause.budget else None),
+                Cause(
+                    cause.message,
+                    cause.first or cause.message,
+                    _payment(cause) if cause.budget else None,
+                    "",
+                    cause.tab,
+                ),
                 cause.count or size,
             )
             for cause in causes
