@@ -130,11 +130,12 @@ async def find_tools(self: Agent, asked: FindTools, ctx: Context) -> FoundTools:
     return FoundTools(tools=[encode(tool.offer, _longest_s(tool.marked)) for tool in fitting])
 
 
-def _last(parts: Sequence[ToolResult]) -> ToolResult:
+def last_result(parts: Sequence[ToolResult]) -> ToolResult:
+    """Join the replies to a `CallTool`: only the last one has the result."""
     return parts[-1]
 
 
-@rpc(CallTool, ToolResult, concurrency=AT_ONCE, join=_last)
+@rpc(CallTool, ToolResult, concurrency=AT_ONCE, join=last_result)
 async def call_tool(self: Agent, call: CallTool, ctx: Context) -> AsyncIterator[ToolResult]:
     """Calls one of this agent's tools for another agent."""
     found = next((tool for tool in tools_of(self) if tool.offer.name == call.name), None)
@@ -174,7 +175,12 @@ def tools_of(agent: Agent) -> Iterator[FunctionTool]:
 
 def fits(text: str, agent: str, tool: ToolSpec) -> bool:
     """Return whether each word of `text` starts a word in the tool's name, tags or description, or in `agent`."""
-    there = _words(" ".join((agent, tool.offer.name, *tool.tags, tool.offer.description)))
+    return matches(text, " ".join((agent, tool.offer.name, *tool.tags, tool.offer.description)))
+
+
+def matches(text: str, description: str) -> bool:
+    """Return whether each word of `text` starts a word in `description`."""
+    there = _words(description)
     return all(any(word.startswith(wanted) for word in there) for wanted in _words(text))
 
 

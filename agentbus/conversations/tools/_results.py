@@ -31,22 +31,17 @@ class FailureText(str):
     __slots__ = ()
 
 
-def text_of(value: Any) -> str:
-    """Return a string unchanged, ``Done.`` for None, and any other value as JSON, in at most `LONGEST` characters.
+def result_of(value: Any) -> str:
+    """Return a string unchanged, ``Done.`` for None, and any other value as JSON.
 
     Raises:
         ValueError: The value cannot be converted to JSON.
     """
-    return cut(result_of(value))
-
-
-def result_of(value: Any) -> str:
-    """Like `text_of`, but without a limit."""
     return "Done." if value is None else whole_text_of(value)
 
 
 def whole_text_of(value: Any) -> str:
-    """Return a string unchanged, and any other value as JSON. Raises `ValueError` as `text_of` does."""
+    """Return a string unchanged, and any other value as JSON. Raises `ValueError` as `result_of` does."""
     return value if isinstance(value, str) else to_json(value, fallback=_plain, bytes_mode="base64").decode()
 
 
