@@ -1,0 +1,170 @@
+"""The official MCP client with the gateway, over HTTP and over standard input and output."""
+
+import asyncio
+import os
+import sys
+
+import mcp_types as types
+import pytest
+from mcp import Client, StdioServerParameters
+from mcp.shared.exceptions import MCPError
+
+from agentbus import Agent, Node
+from agentbus.conversations import tool
+from agentbus.gateways import _responses
+from agentbus.gateways._clients_file import add_client
+from agentbus.security import KeyPair
+from tests.security.approvals.world import say, waiting
+
+from .shop import APPROVER, LEGACY, MODERN, Stall, served
+
+both_versions = pytest.mark.parametrize("mode", [MODERN, LEGACY])
+TRACE = "0af7651916cd43dd8448eb211c80319c"
+
+
+def text_of(result):
+    return result.content[0].text
+
+
+async def names_of(client):
+    return {each.name for each in (await client.list_tools()).tools}
+
+
+class Progress(asyncio.Queue):
+    async def __call__(self, progress, total, message):
+        self.put_nowait(message)
+
+
+def approver_file(tmp_path, pair=APPROVER):
+    path = tmp_path / "clients.toml"
+    keys = add_client(path, "bert", []), add_client(path, "anna", [])
+    pair.save(tmp_path / "anna.key")
+    path.write_text(f'{path.read_text()}approver_key = "anna.key"\n')
+    return path, *keys
+
+
+@both_versions
+async def test_tools_are_listed_and_called(mode):
+    async with served() as site, site.mcp(mode) as client:
+        assert text_of(await client.call_tool("price", {"item": "boat"})) == '{"cents":20000}'
+        assert await names_of(client) >= {"ask_shop", "ask_stall", "price", "order"}
+        for name, arguments in (("price", {"item": "car"}), ("price", {}), ("ask_stall", {"text": 5})):
+            assert (await client.call_tool(name, arguments)).is_error
+        with pytest.raises(MCPError, match="there is no tool 'ask_till'"):
+            await client.call_tool("ask_till", {"text": "hello"})
+
+
+@both_versions
+async def test_parts_and_silence_are_progress(mode, monkeypatch):
+    monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.02)
+    progress = Progress()
+    async with served() as site, site.mcp(mode) as client:
+        call = asyncio.create_task(client.call_tool("ask_stall", {"text": "one hang"}, progress_callback=progress))
+        while await progress.get() != "one ":
+            pass
+        assert [await progress.get(), await progress.get()] == ["working", "working"]
+        site.stall.release.set()
+        assert text_of(await call) == "one hang "
+
+
+async def test_session_and_trace_reach_the_agent():
+    meta = {"traceparent": f"00-{TRACE}-b7ad6b7169203331-01"}
+    async with served() as site, site.mcp() as client:
+        answer = text_of(await client.call_tool("ask_stall", {"text": "who", "session": "s"}, meta=meta))
+        assert answer.startswith(f"gateway gateway gateway/s 00-{TRACE}")
+
+
+@both_versions
+async def test_client_that_leaves_cancels_the_turn(mode):
+    async with served() as site:
+        async with site.mcp(mode) as client:
+            call = asyncio.create_task(client.call_tool("ask_stall", {"text": "hang"}))
+            await site.stall.hanging.wait()
+            call.cancel()
+            await asyncio.wait([call])
+        assert await site.stall.cancelled.wait()
+
+
+async def test_late_and_changed_agents_and_equal_tool_names():
+    class Rival(Agent):
+        @tool
+        async def price(self) -> str:
+            """Finds the price."""
+            return "cheaper"
+
+    long = "rival-" + "x" * 60
+    async with served(["shop", "rival", long]) as site, site.mcp() as client:
+        assert await names_of(client) == {"ask_shop", "price", "order"}
+        async with Node("memory://gateway", agents={"rival": Rival(), long: Rival()}):
+            (shortened,) = await names_of(client) - {"ask_shop", "order", "shop_price", "rival_price"}
+            assert len(shortened) == 64
+            assert text_of(await client.call_tool(shortened)) == "cheaper"
+            with pytest.raises(MCPError, match="shop_price or rival_price"):
+                await client.call_tool("price")
+        assert await names_of(client) == {"ask_shop", "order", "shop_price"}
+        async with Node("memory://gateway", agents={"rival": Stall()}):
+            assert not (await client.call_tool("test_simple_text")).is_error
+
+
+@pytest.mark.parametrize(("mode", "who"), [(MODERN, "bert"), (LEGACY, "anna")])
+async def test_call_waits_for_an_approval_by_someone_else(mode, who, tmp_path):
+    async def never(context, params):
+        raise AssertionError("the client was asked")
+
+    path, bert, anna = approver_file(tmp_path)
+    progress, key = Progress(), {"anna": anna, "bert": bert}[who]
+    async with served(clients=path) as site, site.mcp(mode, key, elicitation_callback=never) as client:
+        call = asyncio.create_task(client.call_tool("order", {"item": "boat"}, progress_callback=progress))
+        message = await progress.get()
+        ((desk, question),) = await waiting(site.node, desks=1)
+        assert message == f"waiting for the approval 'spending' (id {question.id})"
+        await say(site.node, desk, question, pair=APPROVER, desks=1)
+        assert text_of(await call) == f"ordered a boat for {who}"
+
+
+async def test_client_with_an_approvers_key_is_asked(tmp_path):
+    actions, asked = ["accept", "decline", "accept"], []
+
+    async def ask(context, params):
+        asked.append(params.message)
+        return types.ElicitResult(action=actions.pop(0), content={})
+
+    path, _, anna = approver_file(tmp_path)
+    async with served(clients=path) as site, site.mcp(key=anna, elicitation_callback=ask) as client:
+        assert text_of(await client.call_tool("order", {"item": "boat"})) == "ordered a boat for anna"
+        assert (await client.call_tool("order", {"item": "yacht"})).is_error
+        assert text_of(await client.call_tool("ask_shop", {"text": "order"})) == "One moment. ordered a boat for anna"
+        assert site.shop.orders == ["boat", "boat"]
+        assert asked[1] == """shop.order needs the approval 'spending' to run with {"item": "yacht"}"""
+
+
+async def test_decision_counts_only_from_its_client_and_with_a_valid_key(tmp_path):
+    async def unused(context, params):
+        raise AssertionError("the test answers by hand")
+
+    path, bert, anna = approver_file(tmp_path, KeyPair.create())
+    call = {"name": "order", "arguments": {"item": "boat"}, "allow_input_required": True}
+    async with (
+        served(clients=path) as site,
+        site.mcp(key=anna, elicitation_callback=unused) as own,
+        site.mcp(key=bert, elicitation_callback=unused) as other,
+    ):
+        state = (await own.session.call_tool(**call)).request_state
+        call |= {"request_state": state, "input_responses": {"approval": types.ElicitResult(action="accept")}}
+        with pytest.raises(MCPError, match="Call the tool again"):
+            await other.session.call_tool(**call)
+        assert (await own.session.call_tool(**call)).is_error
+        assert site.shop.orders == []
+
+
+async def test_stdio_server_logs_elsewhere_and_announces_late_agents(tmp_path, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
+    received = asyncio.Queue()
+    words = ["-m", "agentbus", "mcp", "stall", "--url", "embedded://", "--log-level", "debug"]
+    command = StdioServerParameters(command=sys.executable, args=words, env=dict(os.environ))
+    async with Node("embedded://") as node, Client(command, mode=LEGACY, message_handler=received.put) as client:
+        assert await names_of(client) == set()
+        await node.add(Stall())
+        assert isinstance(await received.get(), types.ToolListChangedNotification)
+        assert text_of(await client.call_tool("ask_stall", {"text": "who"})).startswith("mcp mcp")
+        assert received.empty()  # A line that is not JSON-RPC would arrive as an exception.
