@@ -39,9 +39,9 @@ aggregation: accounts=_mass_accounting bins=_quantile_sketch codec config ledger
 bidding: awards=_award_rules contracts deals=_contracts decisions=_decision_history delegating=_buyer job_records
     known_bidders=_job_records negotiation=_contract_net proposals=_codec
 blackboard: clock=_crdt codec config crdt machine model seat=_policy_access service watch=_policy_access
-cli: acts=_common_options arguments=_common_options census=_discovery failures=_error_output imports=_user_imports
+cli: acts=_common_options arguments=_common_options failures=_error_output imports=_user_imports
     joining=_connection link=_connection output program=_main requesting=_framed_request screen=_output
-    services=_discovery verifying=_frame_signatures
+    verifying=_frame_signatures
 cli>cli._types: addressing=_endpoint_lookup answering=_endpoint_lookup decoding=_message_decoding
     describing=_type_descriptions json_example=_json_mapping known_types=_registry map_order=_json_mapping protoc
     wire_dump=_message_decoding
@@ -54,7 +54,8 @@ cli>cli.commands._audit: audit_chain=_chain_search auditing=_verification logged
 cli>cli.commands._load: load_command=_runner load_ears=_subscribers load_messages=_messages load_targets=_targets
 cli>cli.commands._proto: exporting=_export proto_text
 cli>cli.commands._realm: changing=_change founding=_init_options telling=_realm_sync
-cli>cli.commands._why: cause_tree cause_words=_cause_tree causes=_chain_search decisions=_job_decisions
+cli>_inspection: cause_tree cause_words=_cause_tree causes=_chain_search census=_discovery services=_discovery
+cli>cli.commands._why: decisions=_job_decisions
     explaining=_lookup
 cli.commands: approve audit budget call content dead demo demo_heal demo_learn demo_team detect heal identity load
     members new proto ps realm run server session tap why
@@ -225,8 +226,11 @@ bidding._decision_history: Decided=DecisionRecord Decisions=DecisionHistory
 bidding._job_records: Audience=KnownBidders
 blackboard._policy_access: Host=BoardHost
 cli._common_options: Act=Subcommand add_acts=add_subcommands
-cli._connection: Inbox=ResponseQueue Link=CommandConnection
-cli._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
+cli._connection: Inbox=_inspection._queries.ResponseQueue Link=CommandConnection MAX_ANSWERS=_inspection._queries.MAX_ANSWERS
+    MAX_BYTES=_inspection._queries.MAX_BYTES QUIET_S=_inspection._queries.QUIET_S
+    unfinished=_inspection._queries.unfinished
+cli.commands._dead: PAGE=_inspection._dead_letters.PAGE
+_inspection._discovery: Endpoint=ServiceEndpoint Roll=NodeReplies Told=ReplyOrigin read_told=read_reply_origin
 cli._frame_signatures: Onlooker=CapturedFrameVerifier Signature=SignatureStatus
 cli._framed_request: Asker=RequesterNode
 cli._output: Screen=LiveTable
@@ -240,7 +244,7 @@ cli.commands._load._runner: Command=LoadCommand
 cli.commands._load._subscribers: Ear=EventSubscriber Statistics=SubscriberCensus read_ears=read_subscribers
 cli.commands._load._targets: Finder=TargetResolver
 cli.commands._tap: Backlog=FrameBacklog
-cli.commands._why._cause_tree: Tree=CauseTree
+_inspection._cause_tree: Tree=CauseTree
 content._attestation: Attester=StatementSigner Attesting=AttestingGuard
 content._backend: Station=ContentBackend
 content._dag: Kind=NodeKind Link=DagLink Node=DagNode

@@ -1,177 +1,26 @@
-"""A command's connection to the broker, which sends requests and collects replies as a plain NATS client.
-
-Every wait has a deadline. At most `MAX_ANSWERS` replies and `MAX_BYTES` bytes are buffered.
-"""
+"""Connect a command to the broker, as a plain NATS client or as a node without agents."""
 
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 from argparse import Namespace
-from collections import deque
-from collections.abc import AsyncGenerator, Generator
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
 
-from agentbus._subjects import Subjects
-from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
+from agentbus._inspection._queries import CommandConnection
 from agentbus.observability import _log_setup as logs
 from agentbus.runtime._identity_protocol import NodeIdentity
 from agentbus.runtime._node import Node
 from agentbus.transports import open_transport
-from agentbus.transports._interface import Denial, Headers, LinkState, LinkWatcher, Transport
+from agentbus.transports._interface import LinkState, LinkWatcher, Transport
 
-from ._discovery import Census
 from ._output import note
 
 CONNECT_S = 3.0
 """The connection timeout, in seconds."""
 START_S = 10.0
 """The connection timeout, in seconds, if a server may have to be started first."""
-MAX_ANSWERS = 100_000
-"""The maximum number of buffered replies."""
-MAX_BYTES = 64 << 20
-"""The maximum size of the buffered replies. The last reply may exceed it."""
-QUIET_S = 0.3
-"""Collecting ends when no reply has arrived for this many seconds."""
-
-
-class ResponseQueue:
-    """A bounded queue of the unread replies to one request.
-
-    Attributes:
-        full: whether the queue has overflowed. All later replies were dropped.
-    """
-
-    def __init__(self) -> None:
-        self._waiting: deque[tuple[bytes, Headers]] = deque()
-        self._bytes = 0
-        self._news = asyncio.Event()
-        self.full = False
-
-    def put(self, _subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
-        """Receive a message from the transport."""
-        self.full |= len(self._waiting) >= MAX_ANSWERS or self._bytes >= MAX_BYTES
-        if not self.full:
-            self._waiting.append((body, headers or {}))
-            self._bytes += len(body)
-        self._news.set()
-
-    async def next(self, timeout_s: float) -> tuple[bytes, Headers] | None:
-        """Return the next reply, or None after a timeout or an overflow."""
-        if not self._waiting and not self.full:
-            self._news.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._news.wait()
-        if not self._waiting:
-            return None
-        answer = self._waiting.popleft()
-        self._bytes -= len(answer[0])
-        return answer
-
-
-class CommandConnection:
-    """A connected transport with an inbox subject for replies."""
-
-    def __init__(self, transport: Transport, name: str, realm: str) -> None:
-        self.transport = transport
-        self._inbox = f"{Subjects(realm).realm}.in.{name}"
-        self._requests = 0
-
-    async def ask(
-        self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float
-    ) -> tuple[bytes, Headers]:
-        """Return the body and headers of the first reply.
-
-        Raises:
-            NoResponders: the subject has no subscriber.
-            DeadlineExceeded: no answer in time.
-        """
-        async with aclosing(self.answers(subject, body, headers, idle_s=timeout_s)) as answers:
-            return await anext(answers)
-
-    async def answers(
-        self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float
-    ) -> AsyncGenerator[tuple[bytes, Headers]]:
-        """Yield the body and headers of each reply, until the caller stops reading.
-
-        Raises:
-            NoResponders: the subject has no subscriber.
-            Unauthorized: this identity may not publish to the subject.
-            DeadlineExceeded: nothing arrived for `idle_s` seconds, or the queue overflowed.
-        """
-        with self._asked(subject, body, headers) as inbox:
-            answer = await inbox.next(idle_s)
-            if answer is None:
-                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s. Wait longer with --timeout")
-            reply, told = answer
-            if told.get("Status") == "401" and not reply:
-                raise Unauthorized(told.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
-            if told.get("Status") == "503" and not reply:
-                raise NoResponders(f"nobody listens on {subject!r}. Check that the agent is running in this realm")
-            while answer is not None:
-                yield answer
-                answer = await inbox.next(idle_s)
-        if inbox.full:
-            raise DeadlineExceeded("the answer was cut off: it came faster than its parts could be printed")
-        raise unfinished(idle_s)
-
-    async def collect(
-        self, subject: str, body: bytes = b"", *, timeout_s: float, census: Census | None = None
-    ) -> list[bytes]:
-        """Collect replies until none has arrived for `QUIET_S`, or until the timeout.
-
-        Args:
-            census: counts the replies to a request to all agents. While replies are missing, each new reply restarts
-                the timeout.
-
-        Raises:
-            Unauthorized: this identity may not publish to the subject.
-        """
-        answers = await self._gather(subject, body, timeout_s, census)
-        for _, headers in answers:
-            if isinstance(headers, Denial):
-                raise Unauthorized(f"{headers.get('Nats-Service-Error', subject)}. Use an operator's identity")
-        return [body for body, headers in answers if "Status" not in headers]
-
-    async def _gather(
-        self, subject: str, body: bytes, timeout_s: float, census: Census | None
-    ) -> list[tuple[bytes, Headers]]:
-        loop = asyncio.get_running_loop()
-        answers: list[tuple[bytes, Headers]] = []
-        deadline = loop.time() + timeout_s
-        with self._asked(subject, body, None) as inbox:
-            while len(answers) < MAX_ANSWERS and not (answers and "Status" in answers[-1][1]):
-                more = census is not None and not census.complete
-                left_s = timeout_s if more else deadline - loop.time()
-                answer = await inbox.next(min(left_s, QUIET_S) if answers and not more else left_s)
-                if answer is None:
-                    break  # On a timeout, return what has arrived.
-                answers.append(answer)
-                if census is not None:
-                    census.add(answer[0])
-        return answers
-
-    @contextmanager
-    def _asked(self, subject: str, body: bytes, headers: Headers | None) -> Generator[ResponseQueue]:
-        """Send a request, and queue its replies until the block ends."""
-        self._requests += 1
-        reply = f"{self._inbox}.{self._requests}"
-        inbox = ResponseQueue()
-        subscription = self.transport.subscribe(reply, inbox.put)
-        try:
-            self.transport.send(subject, body, reply, headers)
-            yield inbox
-        finally:
-            subscription.unsubscribe()
-
-
-def unfinished(idle_s: float) -> DeadlineExceeded:
-    """Return the error for a streaming reply that started and then stalled for `idle_s` seconds."""
-    return DeadlineExceeded(
-        f"the answer has not ended, and nothing more came for {idle_s:g} s. Wait longer with --timeout"
-    )
 
 
 def own_name() -> str:

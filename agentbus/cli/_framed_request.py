@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager, suppress
 
 from google.protobuf.message import Message
 
+from agentbus._inspection._queries import unfinished
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._stream_reader import IN_TIME, ChunkQueue, StreamingCall
@@ -19,7 +20,7 @@ from agentbus.observability import _log_setup as logs
 from agentbus.runtime._node import Node
 from agentbus.transports._interface import LinkState
 
-from ._connection import connect_s, link_watcher, unfinished
+from ._connection import connect_s, link_watcher
 
 NAME = "agentbus-call"
 """The requester's name if there is no identity.

@@ -21,12 +21,13 @@ if TYPE_CHECKING:
 
 COMMANDS = {
     "new": "create a starter project with an agent and its tests",
-    "demo": "run a demo: anomaly detection, self-healing, learning or a team of agents",
+    "demo": "run a demo: anomaly detection, self-healing, learning or a team",
     "run": "run agents until SIGTERM or Ctrl-C",
     "server": "run a nats-server in the foreground",
-    "realm": "create and manage a secure realm, in which every node has an identity",
+    "realm": "create and manage a secure realm, where every node has an identity",
     "identity": "create, enroll, rotate and revoke the identities of nodes",
     "ps": "list the running agents with their message rates and failures",
+    "dashboard": "serve a web page with problems, nodes, conversations and history",
     "members": "list the nodes and show which of them are alive",
     "doctor": "check a realm after an upgrade, and show how to fix each problem",
     "heal": "show the self-healing log, or preview the response to a fault",
@@ -44,7 +45,7 @@ COMMANDS = {
     "tap": "print messages live as they pass through the broker",
     "content": "store, share and download files of any size",
     "detect": "score the rows of a CSV file for anomalies",
-    "proto": "compile .proto files to Python, or export the message types of agents",
+    "proto": "compile .proto files to Python, or export the agents' message types",
 }
 """The summary of each command. To add a command, add a line here and a module ``_NAME`` in `commands`."""
 
@@ -156,7 +157,7 @@ def _told_at_once(words: Sequence[str]) -> str:
     """Return the overview or the version without importing argparse, or an empty string for other arguments."""
     match words[:1]:
         case ["--help" | "-h"]:
-            listed = "\n".join(f"  {name:<8} {summary}" for name, summary in COMMANDS.items())
+            listed = "\n".join(f"  {name:<9} {summary}" for name, summary in COMMANDS.items())
             return _OVERVIEW.format(usage=USAGE, commands=listed).rstrip()
         case ["--version"]:
             return f"agentbus {__version__}"

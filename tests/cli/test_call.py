@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, Refused, rpc
-from agentbus.cli import _connection as link_module
-from agentbus.cli._connection import CommandConnection
+from agentbus._inspection import _queries as link_module
+from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.cli.commands._why._cause_tree import ANSWERS, CauseTree, records, rows
-from agentbus.cli.commands._why._chain_search import Chain
+from agentbus._inspection._cause_tree import ANSWERS, CauseTree, records, rows
+from agentbus._inspection._chain_search import Chain
 from agentbus.errors import Busy
 from agentbus.messaging._cause_history import LEFT_TYPE, CauseHistory, SentAnswer, SentMessage
 from agentbus.messaging._serialization import FAILURE_TYPE, Cause, Frame, to_failure

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from agentbus import Node
-from agentbus.cli._discovery import Census, gaps
+from agentbus._inspection._discovery import Census, gaps
 from agentbus.transports import open_transport
 from tests.cli.commands import agentbus
 from tests.cli.world import Echo

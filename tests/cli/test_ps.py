@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from agentbus import HandlerFailed, Node, Supervision
-from agentbus.cli._discovery import read_services
+from agentbus._inspection._discovery import read_services
 from agentbus.cli.commands._ps import duration
 from agentbus.transports import open_transport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest

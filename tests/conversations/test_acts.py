@@ -12,8 +12,8 @@ import pytest
 from pydantic import SecretStr
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.cli.commands._why._cause_tree import CauseTree, rows
-from agentbus.cli.commands._why._chain_search import Chain
+from agentbus._inspection._cause_tree import CauseTree, rows
+from agentbus._inspection._chain_search import Chain
 from agentbus.conversations import Ask, Model, Part, Usage, tool
 from agentbus.runtime._cause_queries import found, written
 from agentbus.testing import Simulation

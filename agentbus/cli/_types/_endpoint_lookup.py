@@ -7,13 +7,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from agentbus._inspection._discovery import Census, Service, ServiceEndpoint, read_services
+from agentbus._inspection._queries import CommandConnection
 from agentbus._subjects import Subjects, check_name, check_subject
 from agentbus.errors import AgentBusError, AgentNotFound, NoResponders, RequestFailed, Unauthorized, meant
 from agentbus.messaging._serialization import full_name as name_of
 from agentbus.runtime._node import Node
 
-from .._connection import CommandConnection, own_name
-from .._discovery import Census, Service, ServiceEndpoint, read_services
+from .._connection import own_name
 from .._error_output import UsageError
 from ._registry import KnownTypes, only
 from ._type_descriptions import described_by, learn_signed

@@ -9,6 +9,8 @@ from dataclasses import replace
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
+from agentbus._inspection._discovery import Census, Service, read_services
+from agentbus._inspection._queries import CommandConnection
 from agentbus._subjects import Subjects, check_name
 from agentbus.declared._codec import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, ConfigurationError, SchemaMismatch, Unauthorized
@@ -16,8 +18,7 @@ from agentbus.messaging._inbound_message import foreign_error
 from agentbus.runtime._identity_protocol import NodeIdentity
 from agentbus.runtime._node import Node
 
-from .._connection import CommandConnection, linked
-from .._discovery import Census, Service, read_services
+from .._connection import linked
 from ._message_decoding import DecodedMessage
 from ._registry import KnownTypes
 

@@ -20,6 +20,8 @@ from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import aclosing
 from functools import partial
 
+from agentbus._inspection._discovery import ServiceEndpoint
+from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, Unauthorized
 from agentbus.messaging._inbound_message import JSON_CONTENT, PART, PARTS, foreign_error, header
 from agentbus.observability._terminal import json_text
@@ -27,8 +29,6 @@ from agentbus.transports._interface import Headers
 
 from .. import _output as output
 from .._common_options import add_link, add_types, read_json, seconds
-from .._connection import CommandConnection
-from .._discovery import ServiceEndpoint
 from .._error_output import UsageError
 from .._framed_request import RequesterNode, asker, parts_of
 from .._input import read_json_input

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, Namespace
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -24,6 +24,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from agentbus._inspection._dead_letters import all_letters, durable_of
 from agentbus.declared._codec import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError
 from agentbus.messaging._dead_letters import DeadLetter
@@ -41,8 +42,6 @@ from .._types._registry import KnownTypes, load_types
 from .._types._type_descriptions import ANSWER_S, described_by, search_type
 
 COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
-PAGE = 256
-"""The number of dead letters per read. It is limited because each letter contains its event."""
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -86,11 +85,11 @@ async def ls(arguments: Namespace) -> None:
     """Print one line for each dead letter."""
     async with _node(arguments) as node:
         rows: list[list[str]] = []
-        async for letter in _letters(node):
+        async for letter in all_letters(node):
             if arguments.json:
                 output.record(_as_json(letter))
                 continue
-            durable = letter.consumer.partition("--")[0]
+            durable = durable_of(letter)
             at = f"{datetime.fromtimestamp(letter.time_s, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
             kind = type_in(letter.subject)
             rows.append(
@@ -185,16 +184,8 @@ async def _node(arguments: Namespace) -> AsyncGenerator[Node]:
         await node.stop()
 
 
-async def _letters(node: Node) -> AsyncIterator[DeadLetter]:
-    after = 0
-    while page := await node.dead_letters.ls(after=after, at_most=PAGE):
-        for letter in page:
-            yield letter
-        after = page[-1].number
-
-
 async def _numbers(node: Node, arguments: Namespace) -> list[int]:
-    return [letter.number async for letter in _letters(node)] if arguments.all else arguments.numbers
+    return [letter.number async for letter in all_letters(node)] if arguments.all else arguments.numbers
 
 
 def _done(arguments: Namespace, number: int, outcome: str) -> None:
@@ -208,7 +199,7 @@ def _as_json(letter: DeadLetter) -> dict[str, Any]:
     return {
         "number": letter.number,
         "time": datetime.fromtimestamp(letter.time_s, UTC).isoformat(),
-        "durable": letter.consumer.partition("--")[0],
+        "durable": durable_of(letter),
         "behavior": letter.behavior,
         "attempts": letter.attempts,
         "reason": letter.reason,

@@ -18,6 +18,8 @@ from time import time
 from typing import Any
 
 from agentbus import __version__
+from agentbus._inspection._discovery import Census, read_services
+from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, NoResponders, Unauthorized
 from agentbus.messaging._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._history import history_spec
@@ -28,8 +30,7 @@ from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING, needed_changes
 
 from .._common_options import add_link, seconds
-from .._connection import CommandConnection, linked, own_name
-from .._discovery import Census, read_services
+from .._connection import linked, own_name
 from .._error_output import UsageError, printable
 from .._output import line, note, record
 

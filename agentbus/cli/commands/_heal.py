@@ -18,18 +18,19 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from agentbus import faults
+from agentbus._inspection._healing_log import log_place, read_events
+from agentbus._inspection._queries import CommandConnection
 from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, SchemaMismatch, Unauthorized
 from agentbus.healing._codec import HealingAction, PlanReply, PlanRequest
-from agentbus.messaging._durable_streams import DurableStreams
 from agentbus.messaging._inbound_message import foreign_error
-from agentbus.messaging._serialization import PLAIN, SEALED, decode_frame, full_name
+from agentbus.messaging._serialization import full_name
 from agentbus.runtime._identity_protocol import NodeIdentity
-from agentbus.transports._interface import StoredMessage, StreamLimits
+from agentbus.transports._interface import StoredMessage
 
 from .. import _output as output
 from .._common_options import add_link, seconds
-from .._connection import CommandConnection, linked
+from .._connection import linked
 from .._error_output import UsageError, printable
 
 TIMEOUT_S = 5.0
@@ -126,7 +127,7 @@ async def _follow(link: CommandConnection, arguments: Namespace) -> None:
 
 async def _stored(link: CommandConnection, arguments: Namespace) -> list[tuple[float, HealingAction]]:
     """Read the stored log. Raises `StorageFailed` if nothing was ever stored, or `DeadlineExceeded`."""
-    stream, patterns = _place(link, arguments.realm)
+    stream, patterns = log_place(link.transport, arguments.realm)
     newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
     end = max((message.sequence for message in newest if message is not None), default=0)
     steps: list[tuple[float, HealingAction]] = []
@@ -154,27 +155,14 @@ async def _receive(link: CommandConnection, arguments: Namespace, queue: asyncio
             queue.get_nowait()
         queue.put_nowait(message)
 
-    stream, patterns = _place(link, arguments.realm)
+    stream, patterns = log_place(link.transport, arguments.realm)
     await link.transport.follow(stream, patterns, receive, after=0, timeout_s=arguments.timeout)
-
-
-def _place(link: CommandConnection, realm: str) -> tuple[str, tuple[str, ...]]:
-    """Return the name of the stream and the subjects of the healing log."""
-    subjects = Subjects(realm)
-    stream = DurableStreams(link.transport, subjects, StreamLimits()).log
-    return stream, subjects.durables(full_name(HealingAction), ">")
 
 
 def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> Iterator[HealingAction]:
     """Yield the actions in a stored frame. Report and skip a frame that is unreadable or not authentic."""
     try:
-        start, body = stored.body[:2], stored.body[2:]
-        if start == SEALED and identity is not None:
-            body, _ = identity.guard.open(body, subject=stored.subject, reply="", ear="", durable=True)
-        elif start != PLAIN or identity is not None:
-            raise SchemaMismatch("it is not signed" if start == PLAIN else "it is sealed by a guard: give --identity")
-        for payload in decode_frame(body).payloads:
-            yield HealingAction.FromString(payload)
+        yield from read_events(HealingAction, stored.subject, stored.body, identity, durable=True)
     except (SchemaMismatch, DecodeError, Unauthorized) as error:
         output.note(f"step {stored.sequence} of the log can't be read: {error}")
 

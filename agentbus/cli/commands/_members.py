@@ -11,6 +11,7 @@ from argparse import ArgumentParser, Namespace
 from datetime import UTC, datetime
 from typing import Any
 
+from agentbus._inspection._queries import CommandConnection
 from agentbus._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders
 from agentbus.membership._codec import MembersRequest, read_members
@@ -18,7 +19,7 @@ from agentbus.membership._model import Word
 from agentbus.messaging._serialization import EPOCH_CHANCE_BITS, full_name
 
 from .._common_options import add_link, seconds
-from .._connection import CommandConnection, linked
+from .._connection import linked
 from .._output import LiveTable
 
 TIMEOUT_S = 2.0

@@ -12,9 +12,11 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
+from agentbus._inspection._discovery import Census, Service, gaps, read_services
+from agentbus._inspection._queries import CommandConnection
+
 from .._common_options import REALM, add_link, seconds
-from .._connection import CommandConnection, linked
-from .._discovery import Census, Service, gaps, read_services
+from .._connection import linked
 from .._output import LiveTable, note
 
 TIMEOUT_S = 2.0

@@ -1,36 +1,25 @@
-"""List the calls that wait for approval, and sign decisions about them.
-
-The signed digest is computed from the request that was shown to the user. The node's own description of the request is
-not trusted.
-"""
+"""Print the calls that wait for approval, and the decisions about them."""
 
 from __future__ import annotations
 
-import hashlib
-import time
 from argparse import Namespace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
-from agentbus._subjects import Subjects
-from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, revive
-from agentbus.messaging._serialization import full_name
+from agentbus._inspection._approvals import ListedCall, ask_desks, by_urgency, only_call, send_decision
+from agentbus._inspection._queries import CommandConnection
+from agentbus.errors import ConfigurationError, NoResponders, SchemaMismatch
 from agentbus.security import KeyPair
 from agentbus.security.approvals import (
-    AnswerReply,
-    AnswerRequest,
     WaitingCall,
     WaitingReply,
-    WaitingRequest,
-    answer_to,
-    signed_answer,
 )
 
 from ... import _output as output
 from ..._common_options import again
-from ..._connection import CommandConnection, linked
+from ..._connection import linked
 from ..._error_output import UsageError
 from ..._types._message_decoding import DecodedMessage, fields_of
 from ..._types._registry import KnownTypes, load_types
@@ -38,13 +27,6 @@ from ..._types._registry import KnownTypes, load_types
 COLUMNS = ("ID", "APPROVAL", "CALL", "NODE", "ASKED BY", "LEFT", "REQUEST")
 ANSWER_COLUMNS = ("ID", "ANSWER", "APPROVAL", "CALL", "NODE", "ASKED BY", "REQUEST")
 NUMBERS = ("LEFT",)
-
-
-class _ListedCall(NamedTuple):
-    """A waiting call, and the reply of the node that reported it."""
-
-    desk: WaitingReply
-    call: WaitingCall
 
 
 async def show(arguments: Namespace) -> None:
@@ -57,10 +39,8 @@ async def show(arguments: Namespace) -> None:
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         desks = await _ask(link, arguments, arguments.id)
         if arguments.id:
-            _one(desks, arguments)  # Raises if the call does not exist.
-    waiting = sorted(
-        (_ListedCall(desk, call) for desk in desks for call in desk.calls), key=lambda each: each.call.remaining_ms
-    )
+            only_call(desks, arguments.id, _listing(arguments))  # Raises if the call does not exist.
+    waiting = by_urgency(desks)
     if arguments.json:
         for each in waiting:
             output.record(_as_json(each, known))
@@ -77,37 +57,23 @@ async def show(arguments: Namespace) -> None:
 
 async def answer(arguments: Namespace) -> None:
     """Approve or reject one call. Raises `Refused` or `Unauthorized` if the decision is not accepted."""
-    pair, enrolment = _person(arguments)
+    pair, enrolment = load_signer(arguments)
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     known.add_own()  # Tool arguments use a built-in type.
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        each = _one(await _ask(link, arguments, arguments.id), arguments)
-        signed = signed_answer(
-            answer_to(
-                each.desk,
-                each.call,
-                approved=arguments.what == "yes",
-                reason=arguments.reason,
-                at_us=int(time.time() * 1e6),
-                payload_sha256=hashlib.sha256(each.call.payload).digest(),
-            ),
-            pair,
+        each = only_call(await _ask(link, arguments, arguments.id), arguments.id, _listing(arguments))
+        replies = await send_decision(
+            link,
+            arguments.realm,
+            each,
+            (pair, enrolment),
+            approved=arguments.what == "yes",
+            reason=arguments.reason,
+            timeout_s=arguments.timeout,
+            listing=_listing(arguments),
         )
-        request = AnswerRequest(signed=signed, key=pair.key, enrolment=enrolment)
-        subject = Subjects(arguments.realm).all(full_name(AnswerRequest))
-        bodies = await link.collect(subject, request.SerializeToString(), timeout_s=arguments.timeout)
-    replies = [reply for body in bodies if (reply := _parsed(AnswerReply, body)) is not None and reply.here]
-    theirs = sorted((reply for reply in replies if reply.node == each.desk.node), key=lambda reply: bool(reply.error))
-    if len(theirs) > 1:
-        output.note(f"node {each.desk.node!r} runs {len(theirs)} times: the call waited at one of them")
-    reply = theirs[0] if theirs else None
-    if reply is None:
-        raise DeadlineExceeded(
-            f"node {each.desk.node!r} has not answered. Run {again(arguments, 'approve', 'ls')} to see "
-            "whether the call still waits"
-        )
-    if reply.error:
-        raise revive(reply.error, reply.text, "")
+    if replies > 1:
+        output.note(f"node {each.desk.node!r} runs {replies} times: the call waited at one of them")
     if arguments.json:
         output.record({**_as_json(each, known), "answer": arguments.what, "by": pair.public})
     else:
@@ -115,7 +81,7 @@ async def answer(arguments: Namespace) -> None:
         output.table(ANSWER_COLUMNS, [[id, arguments.what, *rest, _text(each.call, known, arguments)]])
 
 
-def _person(arguments: Namespace) -> tuple[KeyPair, bytes]:
+def load_signer(arguments: Namespace) -> tuple[KeyPair, bytes]:
     """Return the approver's key and its enrolment, which may be empty. Raises `ConfigurationError`."""
     pair = KeyPair.load(arguments.key) if arguments.key else KeyPair.from_environment()
     if pair is None and arguments.identity is not None:
@@ -134,50 +100,22 @@ def _person(arguments: Namespace) -> tuple[KeyPair, bytes]:
 
 
 async def _ask(link: CommandConnection, arguments: Namespace, id: str) -> list[WaitingReply]:  # noqa: A002
-    subject = Subjects(arguments.realm).all(full_name(WaitingRequest))
-    request = WaitingRequest(id=id).SerializeToString()
-    bodies = await link.collect(subject, request, timeout_s=arguments.timeout)
-    desks = [desk for body in bodies if (desk := _parsed(WaitingReply, body)) is not None and desk.node]
+    desks = await ask_desks(link, arguments.realm, id, arguments.timeout)
     if not desks:
         text = f"no node of realm {arguments.realm!r} handles approvals. Check that a node hosts Approvals"
         raise NoResponders(text)
-    return sorted(desks, key=lambda desk: desk.node)
+    return desks
 
 
-def _one(desks: list[WaitingReply], arguments: Namespace) -> _ListedCall:
-    """Return the call with the given ID. Raises `Refused` if it is missing, ambiguous or incomplete."""
-    id: str = arguments.id  # noqa: A001 - as everywhere here
-    found = [_ListedCall(desk, call) for desk in desks for call in desk.calls if call.id == id]
-    if not found:
-        shows = again(arguments, "approve", "ls")
-        raise Refused(
-            f"no call {id!r} waits. It was already decided, or it has expired. Run {shows} to list the waiting calls"
-        )
-    if len(found) > 1:
-        nodes = ", ".join(each.desk.node for each in found)
-        raise Refused(f"several nodes claim call {id!r} ({nodes}). At least one claim is false, so nothing was signed")
-    if len(found[0].call.payload) != found[0].call.payload_size:
-        raise Refused(f"the request of call {id!r} arrived incomplete, so nothing was signed")
-    return found[0]
+def _listing(arguments: Namespace) -> str:
+    return f"Run {again(arguments, 'approve', 'ls')}"
 
 
-def _parsed(kind: type[Any], body: bytes) -> Any:
-    """Parse a message, or return None. Other programs may publish on the same subject."""
-    try:
-        return kind.FromString(body)
-    except DecodeError:
-        return None
+def _row(each: ListedCall) -> list[str]:
+    return [each.call.id, each.call.approval, each.name, each.desk.node, each.asked_by]
 
 
-def _row(each: _ListedCall) -> list[str]:
-    call = each.call
-    asked_by = call.sender or "(foreign)"
-    if call.origin not in ("", call.sender):
-        asked_by += f" for {call.origin}"
-    return [call.id, call.approval, f"{call.agent}.{call.behavior}", each.desk.node, asked_by]
-
-
-def _as_json(each: _ListedCall, known: KnownTypes) -> dict[str, Any]:
+def _as_json(each: ListedCall, known: KnownTypes) -> dict[str, Any]:
     call = each.call
     return {
         "id": call.id,
@@ -200,6 +138,11 @@ def _text(call: WaitingCall, known: KnownTypes, arguments: Namespace) -> str:
     if call.payload_size and not call.payload:
         shows = again(arguments, "approve", "ls", call.id)
         return f"({call.type}, {call.payload_size} bytes: {shows} shows it)"
+    return request_text(call, known)
+
+
+def request_text(call: WaitingCall, known: KnownTypes) -> str:
+    """Format the request of a call on one line."""
     return _seen(call, known).as_text()
 
 

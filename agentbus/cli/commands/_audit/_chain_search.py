@@ -6,6 +6,8 @@ import re
 from argparse import Namespace
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from agentbus._inspection._cause_tree import WANTED, CauseTree
+from agentbus._inspection._chain_search import Chain
 from agentbus.errors import LedgerInvalid
 from agentbus.ledger import Record, read_record
 from agentbus.messaging._cause_history import SentMessage, place_of
@@ -14,8 +16,6 @@ from agentbus.observability._terminal import shell_word
 
 from ... import _output as output
 from ..._types._registry import KnownTypes
-from .._why._cause_tree import WANTED, CauseTree
-from .._why._chain_search import Chain
 from .._why._lookup import GUIDES, can_write
 from ._record_output import links, sentence, time_of
 from ._verification import VerifiedRecords, print_records, types_for

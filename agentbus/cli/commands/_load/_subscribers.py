@@ -8,11 +8,10 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from agentbus._inspection._discovery import Census, Service
 from agentbus._subjects import matches, placed
 from agentbus.errors import meant
 from agentbus.load._subscriber_statistics import SubscriberCounts
-
-from ..._discovery import Census, Service
 
 _HEARS = re.compile(r"on ([^\s,]+)(?:, topic ([^,]+))?(?:, queue ([^,]+))?(?:, durable ([^,]+))?")
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from agentbus._inspection._discovery import Service, read_services
 from agentbus.agents._call_validation import names_stream
 from agentbus.errors import (
     AgentBusError,
@@ -28,7 +29,6 @@ from agentbus.load._targets import JsonRequests, Requests, StreamingRequests, Ta
 from agentbus.runtime._node import Node
 
 from ..._common_options import read_json
-from ..._discovery import Service, read_services
 from ..._error_output import UsageError
 from ..._types._endpoint_lookup import DISCOVERY_S, endpoint_of, link_of
 from ..._types._registry import KnownTypes, only

@@ -8,13 +8,14 @@ from argparse import Namespace
 from collections.abc import Sequence
 from typing import Any
 
+from agentbus._inspection._cause_tree import COLUMNS, CauseTree, records, rows
+from agentbus._inspection._chain_search import Chain
+from agentbus._inspection._queries import CommandConnection, find_chain
 from agentbus._subjects import Subjects
 from agentbus.errors import NoResponders
 
-from ..._connection import CommandConnection, linked
+from ..._connection import linked
 from ..._output import LiveTable, line, note
-from ._cause_tree import COLUMNS, CauseTree, records, rows
-from ._chain_search import Chain
 from ._job_decisions import read_decisions, show_decisions
 
 GUIDES = str.maketrans("├└│─", "|`|-")
@@ -66,7 +67,7 @@ async def _asked(link: CommandConnection, arguments: Namespace) -> tuple[Sequenc
     """
     subject = Subjects(arguments.realm).why()
     decisions = asyncio.create_task(link.collect(subject, arguments.id.encode(), timeout_s=arguments.timeout))
-    chain = asyncio.create_task(_chain(link, subject, arguments.id, arguments.timeout))
+    chain = asyncio.create_task(find_chain(link, arguments.realm, arguments.id, arguments.timeout))
     try:
         await asyncio.wait((decisions, chain), return_when=asyncio.FIRST_COMPLETED)
         if not arguments.tree and decisions.done() and (found := read_decisions(decisions.result())):
@@ -81,11 +82,3 @@ async def _asked(link: CommandConnection, arguments: Namespace) -> tuple[Sequenc
         for task in (decisions, chain):
             task.cancel()
         await asyncio.gather(decisions, chain, return_exceptions=True)
-
-
-async def _chain(link: CommandConnection, subject: str, message_id: str, timeout_s: float) -> Chain:
-    chain = Chain(message_id)
-    while questions := chain.questions():
-        for told in await asyncio.gather(*(link.collect(subject, each, timeout_s=timeout_s) for each in questions)):
-            chain.take(told)
-    return chain

@@ -38,6 +38,18 @@ class ServiceEndpoint:
     frames: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class BehaviorTotals:
+    """The counts that an agent reports for one behavior. See `Counters`."""
+
+    handled: int
+    failed: int
+    refused: int
+    malformed: int
+    busy_s: float
+    last_error: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Service:
     """An agent or another service, as it describes itself.
@@ -49,6 +61,8 @@ class Service:
         policies: the current bidding policy of each behavior that bids for jobs.
         handled, failed, dropped, queued, restarts: the counts since the service started.
         started: the start time, if it is known.
+        epoch: the run of the agent's node, or 0.
+        counters: the counts of each behavior, by name.
         tools, models, durables, turns: see `AgentStatistics`.
     """
 
@@ -70,6 +84,8 @@ class Service:
     queued: int = 0
     restarts: int = 0
     started: datetime | None = None
+    epoch: int = 0
+    counters: Mapping[str, BehaviorTotals] = field(default_factory=dict[str, BehaviorTotals])
     tools: Mapping[str, ToolCounters] = field(default_factory=dict[str, ToolCounters])
     models: Mapping[str, ModelCounters] = field(default_factory=dict[str, ModelCounters])
     durables: Mapping[str, Backlog] = field(default_factory=dict[str, Backlog])
@@ -114,8 +130,8 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
     body = {**stats, **info}
     metadata = {**_mapping(stats, "metadata"), **_mapping(info, "metadata")}
     data = _mapping(stats, "data")
-    counted = [_mapping(_mapping(data, "behaviors"), name) for name in _mapping(data, "behaviors")]
-    counted = counted or _list(stats, "endpoints")
+    behaviors = {name: _mapping(data["behaviors"], name) for name in _mapping(data, "behaviors")}
+    counted = list(behaviors.values()) or _list(stats, "endpoints")
     errors = sum(_number(behavior, "num_errors") for behavior in counted)
     return Service(
         id=_text(body, "id"),
@@ -136,11 +152,21 @@ def _service(info: Mapping[str, Any], stats: Mapping[str, Any]) -> Service:
         queued=_number(data, "queued"),
         restarts=_number(data, "restarts"),
         started=_moment(_text(stats, "started")),
+        epoch=_whole(_text(metadata, "epoch"), 21),
+        counters={name: _totals(behavior) for name, behavior in behaviors.items()},
         tools=_by_name(ToolCounters, _mapping(data, "tools")),
         models=_by_name(ModelCounters, _mapping(data, "models")),
         durables=_by_name(Backlog, _mapping(data, "durables")),
         turns=tuple(_value(RunningTurn, turn) for turn in _list(data, "turns")),
     )
+
+
+def _totals(behavior: Mapping[str, Any]) -> BehaviorTotals:
+    data = _mapping(behavior, "data")
+    refused, malformed = _number(data, "refused"), _number(data, "malformed")
+    failed = _number(behavior, "num_errors") - refused - malformed
+    busy_s = _number(behavior, "processing_time") / 1e9
+    return BehaviorTotals(_number(data, "handled"), failed, refused, malformed, busy_s, _text(behavior, "last_error"))
 
 
 def _by_name(kind: type[V], body: Mapping[str, Any]) -> dict[str, V]:
@@ -215,8 +241,8 @@ def _number(body: Mapping[str, Any], key: str) -> int:
     return int(value) if isinstance(value, int | float) and math.isfinite(value) else 0
 
 
-def _whole(text: str) -> int:
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0
+def _whole(text: str, digits: int = 10) -> int:
+    return int(text) if text.isascii() and text.isdigit() and len(text) < digits else 0
 
 
 def _moment(text: str) -> datetime | None:
@@ -252,6 +278,10 @@ class Census:
     def __init__(self) -> None:
         self.rolls: dict[tuple[str, str, str], NodeReplies] = {}
         self._incomplete: set[tuple[str, str, str]] = set()
+
+    def expect(self, realm: str, node: str, epoch: int) -> None:
+        """Count a node as missing until it replies."""
+        self._incomplete.add((realm, node, str(epoch)))
 
     def add(self, body: bytes) -> None:
         """Count a ``$SRV`` reply from any framework."""

@@ -1,0 +1,135 @@
+"""List the calls that wait for approval, and send signed decisions about them. This needs the extra ``security``.
+
+The signed digest is computed from the request that was shown to the user. The node's own description of the request is
+not trusted.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Iterable
+from typing import NamedTuple, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from .._subjects import Subjects
+from ..errors import DeadlineExceeded, Refused, revive
+from ..messaging._serialization import full_name
+from ..security import KeyPair
+from ..security.approvals import (
+    AnswerReply,
+    AnswerRequest,
+    WaitingCall,
+    WaitingReply,
+    WaitingRequest,
+    answer_to,
+    signed_answer,
+)
+from ._queries import CommandConnection
+
+M = TypeVar("M", bound=Message)
+
+
+class ListedCall(NamedTuple):
+    """A waiting call, and the reply of the node that reported it."""
+
+    desk: WaitingReply
+    call: WaitingCall
+
+    @property
+    def name(self) -> str:
+        return f"{self.call.agent}.{self.call.behavior}"
+
+    @property
+    def asked_by(self) -> str:
+        """The caller, and the agent that it works for."""
+        sender, origin = self.call.sender, self.call.origin
+        return (sender or "(foreign)") + ("" if origin in ("", sender) else f" for {origin}")
+
+    @property
+    def complete(self) -> bool:
+        """Whether the whole request is here. A list leaves out large requests."""
+        return len(self.call.payload) == self.call.payload_size
+
+    @property
+    def sha256(self) -> bytes:
+        return hashlib.sha256(self.call.payload).digest()
+
+
+async def ask_desks(link: CommandConnection, realm: str, call_id: str, timeout_s: float) -> list[WaitingReply]:
+    """Ask each node that hosts `Approvals` for one call, or for all calls if `call_id` is empty."""
+    subject = Subjects(realm).all(full_name(WaitingRequest))
+    bodies = await link.collect(subject, WaitingRequest(id=call_id).SerializeToString(), timeout_s=timeout_s)
+    desks = [desk for body in bodies if (desk := _parsed(WaitingReply, body)) is not None and desk.node]
+    return sorted(desks, key=lambda desk: desk.node)
+
+
+def by_urgency(desks: Iterable[WaitingReply]) -> list[ListedCall]:
+    calls = (ListedCall(desk, call) for desk in desks for call in desk.calls)
+    return sorted(calls, key=lambda each: each.call.remaining_ms)
+
+
+def only_call(desks: Iterable[WaitingReply], call_id: str, listing: str) -> ListedCall:
+    """Return the call with this ID. Raises `Refused` if it is missing, ambiguous or incomplete.
+
+    `listing` tells the user how to list the calls, as in ``Run agentbus approve ls``.
+    """
+    found = [each for each in by_urgency(desks) if each.call.id == call_id]
+    if not found:
+        raise Refused(
+            f"no call {call_id!r} waits. It was already decided, or it has expired. {listing} to list the waiting calls"
+        )
+    if len(found) > 1:
+        nodes = ", ".join(sorted(each.desk.node for each in found))
+        raise Refused(
+            f"several nodes claim call {call_id!r} ({nodes}). At least one claim is false, so nothing was signed"
+        )
+    if not found[0].complete:
+        raise Refused(f"the request of call {call_id!r} arrived incomplete, so nothing was signed")
+    return found[0]
+
+
+async def send_decision(
+    link: CommandConnection,
+    realm: str,
+    each: ListedCall,
+    signer: tuple[KeyPair, bytes],
+    *,
+    approved: bool,
+    reason: str,
+    timeout_s: float,
+    listing: str,
+) -> int:
+    """Sign a decision with a key and its enrolment, and send it to the call's node.
+
+    Returns:
+        How many nodes with that name replied.
+
+    Raises:
+        Refused, Unauthorized: The decision was not accepted.
+        DeadlineExceeded: The node did not reply.
+    """
+    pair, enrolment = signer
+    at_us = int(time.time() * 1e6)
+    answer = answer_to(each.desk, each.call, approved=approved, reason=reason, at_us=at_us, payload_sha256=each.sha256)
+    request = AnswerRequest(signed=signed_answer(answer, pair), key=pair.key, enrolment=enrolment)
+    subject = Subjects(realm).all(full_name(AnswerRequest))
+    bodies = await link.collect(subject, request.SerializeToString(), timeout_s=timeout_s)
+    replies = [reply for body in bodies if (reply := _parsed(AnswerReply, body)) is not None and reply.here]
+    theirs = sorted((reply for reply in replies if reply.node == each.desk.node), key=lambda reply: bool(reply.error))
+    if not theirs:
+        raise DeadlineExceeded(
+            f"node {each.desk.node!r} has not answered. {listing} to see whether the call still waits"
+        )
+    if theirs[0].error:
+        raise revive(theirs[0].error, theirs[0].text, "")
+    return len(theirs)
+
+
+def _parsed(kind: type[M], body: bytes) -> M | None:
+    """Parse a message, or return None. Other programs may publish on the same subject."""
+    try:
+        return kind.FromString(body)
+    except DecodeError:
+        return None

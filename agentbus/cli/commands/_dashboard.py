@@ -1,0 +1,83 @@
+"""Serve a web page that shows what is wrong in a realm, its nodes and conversations, and the last 24 hours.
+
+On the page you can retry or drop dead letters, cancel durable turns, and, with --key, approve or refuse calls. Open the
+link that the command prints. The link contains the access token, which is kept in AGENTBUS_HOME.
+
+In a realm with identities, the role operator sees and may do everything. This command needs the extra web.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from argparse import ArgumentParser, Namespace
+from functools import partial
+from typing import Any
+
+from agentbus.errors import ConfigurationError
+
+from .. import _output as output
+from .._common_options import add_link, add_types, port
+from .._connection import a_node
+from .._error_output import UsageError
+from .._types._registry import load_types
+
+PORT = 8470
+
+
+def configure(parser: ArgumentParser) -> None:
+    parser.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: 127.0.0.1)")
+    parser.add_argument("--port", type=port, default=PORT, help=f"the port, or 0 for any free port (default: {PORT})")
+    parser.add_argument(
+        "--public-url", metavar="URL", help="the address of a proxy in front of the dashboard; it may have a path"
+    )
+    parser.add_argument("--read-only", action="store_true", help="remove all controls")
+    parser.add_argument("--notify", metavar="URL", help="post each new problem to this webhook, as JSON")
+    parser.add_argument("--key", metavar="FILE", help="the key that signs approvals; its mode must be 0600")
+    parser.add_argument("--enrolment", metavar="FILE", help="the file with the key's signed enrolment")
+    add_link(parser)
+    add_types(parser)
+
+
+def execute(arguments: Namespace) -> int:
+    if arguments.read_only and (arguments.key or arguments.enrolment):
+        raise UsageError("--read-only removes the controls that need --key. Leave out one of them")
+    asyncio.run(serve(arguments))
+    return 0
+
+
+async def serve(arguments: Namespace) -> None:
+    """Serve the page until SIGTERM or Ctrl-C."""
+    from agentbus._web import is_loopback  # These two need the extra.
+    from agentbus.monitoring._dashboard import Dashboard
+
+    options = {name: getattr(arguments, name) for name in ("identity", "host", "port", "read_only", "notify")}
+    options |= _approval_options(arguments)
+    async with a_node(arguments) as node, Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
+        if arguments.json:
+            output.record({"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url})
+        else:
+            output.line(f"Dashboard of realm {arguments.realm}: {dashboard.link}")
+        sys.stdout.flush()
+        if arguments.public_url:
+            output.note(f"listening on {dashboard.local_url}")
+        if not is_loopback(arguments.host) and not dashboard.url.startswith("https:"):
+            output.note("The token crosses the network unencrypted. Use a proxy with TLS, and --public-url")
+        await node.run()
+
+
+def _approval_options(arguments: Namespace) -> dict[str, Any]:
+    """Load the key and the types for approvals. Without the extra ``security``, the page shows no approvals."""
+    try:
+        from agentbus.security import KeyPair
+
+        from ._approve._approvals import load_signer, request_text
+    except ConfigurationError:
+        if arguments.key:
+            raise
+        return {}
+    known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
+    known.add_own()
+    approver = arguments.identity is not None and arguments.identity.credentials.enrolled.role == "approver"
+    signs = arguments.key or arguments.enrolment or approver or KeyPair.from_environment()
+    return {"show_request": partial(request_text, known=known), "signer": load_signer(arguments) if signs else None}

@@ -1,0 +1,3 @@
+"""Monitoring of a running network."""
+
+__all__: list[str] = []

@@ -1,0 +1,153 @@
+"""Derive rates, silent nodes and growing backlogs from rounds of ``$SRV.STATS``. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from ..._inspection._discovery import Service
+from ...messaging._history import HistoryEntry
+from ...observability._counters import Backlog
+
+SAMPLES = 60
+"""The number of points in an agent's charts."""
+GAP_S = 30.0
+"""After a longer pause between two rounds, charts and trends start again."""
+MISSES = 2
+"""A node has vanished when it has missed this many consecutive rounds."""
+TREND_S = 10.0
+"""How long a backlog must grow, or work must be retried, to be a problem."""
+MIN_BACKLOG = 10
+
+
+@dataclass(slots=True)
+class QueueTrend:
+    """The recent course of a durable name's backlog, or of an agent's mailboxes.
+
+    Attributes:
+        agent: An agent that reads the queue.
+        since_s: When the queue was last empty or shrinking.
+        rises: How often it has reached a new `peak` since then.
+        retrying_since_s: Since when events have been retried in every round, or None.
+    """
+
+    agent: str
+    since_s: float
+    peak: int
+    rises: int = 0
+    waiting: int = 0
+    retrying: int = 0
+    retrying_since_s: float | None = None
+
+    def observe(self, backlog: Backlog, now_s: float) -> None:
+        self.waiting, self.retrying = backlog.waiting, backlog.retrying
+        if self.waiting <= 0.9 * self.peak:
+            self.since_s, self.peak, self.rises = now_s, self.waiting, 0
+        elif self.waiting > self.peak:
+            self.since_s = self.since_s if self.rises else now_s
+            self.peak, self.rises = self.waiting, self.rises + 1
+        self.retrying_since_s = (self.retrying_since_s or now_s) if self.retrying else None
+
+    def grows(self, now_s: float) -> bool:
+        return self.rises >= 2 and self.waiting >= MIN_BACKLOG and now_s - self.since_s >= TREND_S
+
+
+@dataclass(slots=True)
+class Silence:
+    """The consecutive rounds that a node has missed."""
+
+    since_s: float
+    misses: int = 0
+
+
+class Fleet:
+    """The agents that answered the last round, and what has changed between rounds.
+
+    Attributes:
+        at_s: The time of the last round, or None.
+        rates: Messages a second, by service ID.
+        samples: The time, rate and mean latency of each round, by agent name.
+        silent: By node and epoch.
+        queues: By ``("durable", name)`` or ``("mailbox", agent)``.
+    """
+
+    def __init__(self) -> None:
+        self.at_s: float | None = None
+        self.services: dict[str, Service] = {}
+        self.rates: dict[str, float] = {}
+        self.samples: dict[str, deque[tuple[float, float, float | None]]] = {}
+        self.silent: dict[tuple[str, int], Silence] = {}
+        self.queues: dict[tuple[str, str], QueueTrend] = {}
+
+    def observe(self, services: Sequence[Service], expected: Iterable[tuple[str, int]], now_s: float) -> None:
+        """Add a round. `expected` has the name and epoch of each node that should have answered."""
+        if self.at_s is None or not 0 < now_s - self.at_s <= GAP_S:
+            self.rates, self.samples, self.queues = {}, {}, {}
+        else:
+            self._sample(services, now_s - self.at_s, now_s)
+        self.at_s, self.services = now_s, {service.id: service for service in services}
+        self._follow_queues(now_s)
+        self.silent = {node: self.silent.get(node) or Silence(now_s) for node in set(expected) - self.nodes()}
+        for silence in self.silent.values():
+            silence.misses += 1
+
+    def nodes(self) -> set[tuple[str, int]]:
+        """Return the name and epoch of each node that answered."""
+        return {(service.node, service.epoch) for service in self.services.values()}
+
+    def vanished(self, node: str, epoch: int) -> Silence | None:
+        silence = self.silent.get((node, epoch))
+        return silence if silence is not None and silence.misses >= MISSES else None
+
+    def named(self, agent: str) -> list[Service]:
+        return [service for service in self.services.values() if service.name == agent]
+
+    def _sample(self, services: Sequence[Service], elapsed_s: float, now_s: float) -> None:
+        messages, busy_s = Counter[str](), dict[str, float]()
+        self.rates = {}
+        for service in services:
+            if (before := self.services.get(service.id)) is not None:
+                count = max(0, service.handled + service.failed - before.handled - before.failed)
+                self.rates[service.id] = count / elapsed_s
+                messages[service.name] += count
+                busy_s[service.name] = busy_s.get(service.name, 0.0) + max(0.0, _busy_s(service) - _busy_s(before))
+        self.samples = {name: self.samples.get(name) or deque(maxlen=SAMPLES) for name in messages}
+        for name, count in messages.items():
+            self.samples[name].append((now_s, count / elapsed_s, busy_s[name] / count if count else None))
+
+    def _follow_queues(self, now_s: float) -> None:
+        found: dict[tuple[str, str], tuple[str, Backlog]] = {}
+        queued = Counter[str]()
+        for service in self.services.values():
+            queued[service.name] += service.queued
+            for name, backlog in service.durables.items():  # Each member of a durable name reports the same backlog.
+                _, known = found.get(("durable", name), ("", backlog))
+                most = Backlog(max(known.waiting, backlog.waiting), max(known.retrying, backlog.retrying))
+                found["durable", name] = service.name, most
+        found |= {("mailbox", agent): (agent, Backlog(count, 0)) for agent, count in queued.items() if count}
+        self.queues = {
+            key: self.queues.get(key) or QueueTrend(agent, now_s, backlog.waiting)
+            for key, (agent, backlog) in found.items()
+        }
+        for key, (_, backlog) in found.items():
+            self.queues[key].observe(backlog, now_s)
+
+
+def _busy_s(service: Service) -> float:
+    return sum(counters.busy_s for counters in service.counters.values())
+
+
+def counted_failures(before: Service, after: Service, now_s: float) -> Iterator[HistoryEntry]:
+    """Yield the failures between two replies of an agent. They stand in for a history that cannot be read."""
+    entry = partial(HistoryEntry, node=after.node, agent=after.name, at_s=now_s)
+    for name, counters in after.counters.items():
+        if name in before.counters and (count := counters.failed - before.counters[name].failed) > 0:
+            yield entry(kind="failure", behavior=name, count=count, text=counters.last_error[:1000])
+    if after.restarts > before.restarts:
+        yield entry(kind="restart", count=after.restarts - before.restarts)
+    for kind, old, new in (("tool_failure", before.tools, after.tools), ("model_failure", before.models, after.models)):
+        for name, calls in new.items():
+            if (count := calls.failures - (old[name].failures if name in old else 0)) > 0:
+                yield entry(kind=kind, name=name, count=count, error_type=calls.last_error)

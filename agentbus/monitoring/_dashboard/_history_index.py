@@ -1,0 +1,197 @@
+"""Summarize the history stream in bounded memory. This module does no I/O.
+
+The stream is the dashboard's only storage. After a restart, reading it again rebuilds this index.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar, cast
+
+from ...messaging._history import HISTORY_S, HistoryEntry
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+QUIET_S = 300.0
+"""A series of failures ends when none has occurred for this long."""
+RECENT = 2000
+"""The number of entries in memory. Searches read older entries from the stream."""
+MAX_KEYS = 2000
+"""The number of series, of agents that were given up, and of conversations."""
+MAX_NODES = 20_000
+FAILURES = ("failure", "refusal", "restart", "given_up", "tool_failure", "model_failure")
+
+
+def put_newest(mapping: dict[K, V], key: K, value: V, limit: int) -> None:
+    """Store a value as the newest of a mapping, and drop the oldest value if there are more than `limit`."""
+    mapping.pop(key, None)
+    mapping[key] = value
+    if len(mapping) > limit:
+        del mapping[next(iter(mapping))]
+
+
+def error_of(entry: HistoryEntry) -> str:
+    return ": ".join(filter(None, (entry.error_type[:200], entry.text)))
+
+
+def detail_text(entry: HistoryEntry, name: str) -> str:
+    value = entry.details.get(name)
+    return value[:1000] if isinstance(value, str) else ""
+
+
+def detail_number(entry: HistoryEntry, name: str) -> float:
+    value = entry.details.get(name)
+    return value if isinstance(value, int | float) and 0 <= value < 1e18 and math.isfinite(value) else 0
+
+
+def detail_counts(entry: HistoryEntry, name: str) -> dict[str, int]:
+    value = entry.details.get(name)
+    counts = cast("dict[str, Any]", value) if isinstance(value, dict) else {}
+    return {key: count for key, count in counts.items() if isinstance(count, int)}
+
+
+def matches(entry: HistoryEntry, words: list[str]) -> bool:
+    """Return whether the entry contains all these lower-case words."""
+    fields = (entry.kind.replace("_", " "), entry.node, f"{entry.agent}.{entry.behavior}", entry.name, error_of(entry))
+    text = " ".join((*fields, entry.stack, *map(str, entry.details.values()))).lower()
+    return all(word in text for word in words)
+
+
+@dataclass(slots=True)
+class FailureSeries:
+    """Failures of one kind in one place, without a pause of `QUIET_S`."""
+
+    since_s: float
+    count: int
+    latest: HistoryEntry
+
+
+@dataclass(slots=True)
+class TurnTotals:
+    """The sum of some ended turns."""
+
+    turns: int = 0
+    failed: int = 0
+    tool_calls: int = 0
+    tokens: float = 0
+    cents: float = 0
+    last_s: float = 0.0
+
+    @classmethod
+    def of(cls, entry: HistoryEntry) -> TurnTotals:
+        tokens = detail_number(entry, "input_tokens") + detail_number(entry, "output_tokens")
+        calls, failed = sum(detail_counts(entry, "tools").values()), detail_text(entry, "outcome") == "failed"
+        return cls(1, int(failed), calls, tokens, detail_number(entry, "cents"), entry.at_s)
+
+    def __add__(self, other: TurnTotals) -> TurnTotals:
+        return TurnTotals(
+            self.turns + other.turns,
+            self.failed + other.failed,
+            self.tool_calls + other.tool_calls,
+            self.tokens + other.tokens,
+            self.cents + other.cents,
+            max(self.last_s, other.last_s),
+        )
+
+
+class HistoryIndex:
+    """What the dashboard remembers of the history.
+
+    Attributes:
+        sequence: The sequence number of the newest entry.
+        running: The ``started`` entry of each node that has not stopped, by name.
+        series: By kind, agent, and behavior, tool or model. The kind ``crash`` has a node instead of an agent.
+        given_up: By node and agent.
+        conversations: By agent and session.
+    """
+
+    def __init__(self) -> None:
+        self.sequence = 0
+        self.recent: deque[HistoryEntry] = deque(maxlen=RECENT)
+        self.running: dict[str, HistoryEntry] = {}
+        self.series: dict[tuple[str, str, str], FailureSeries] = {}
+        self.given_up: dict[tuple[str, str], HistoryEntry] = {}
+        self.conversations: dict[tuple[str, str], TurnTotals] = {}
+        self._hours: dict[int, TurnTotals] = {}
+
+    def add(self, entry: HistoryEntry) -> None:
+        """Add the next entry of the stream."""
+        self.sequence = entry.sequence
+        self.recent.append(entry)
+        match entry.kind:
+            case "started" | "running":
+                self._started(entry)
+            case "stopped":
+                self._stopped(entry)
+            case "given_up":
+                put_newest(self.given_up, (entry.node, entry.agent), entry, MAX_KEYS)
+            case "turn":
+                self._turn(entry)
+            case "action" if detail_text(entry, "action") == "dismiss":
+                self.dismiss(detail_text(entry, "problem"))
+            case kind if kind in FAILURES:
+                self.count(entry)
+            case _:
+                pass
+
+    def count(self, entry: HistoryEntry) -> None:
+        """Add a failure to its series."""
+        key = (entry.kind, entry.agent, "" if entry.kind == "restart" else entry.name or entry.behavior)
+        series = self.series.get(key)
+        if series is None or entry.at_s - series.latest.at_s > QUIET_S:
+            series = FailureSeries(entry.at_s, 0, entry)
+        series.count += entry.count
+        series.latest = entry
+        put_newest(self.series, key, series, MAX_KEYS)
+
+    def dismiss(self, problem: str) -> None:
+        """Forget a vanished node or an agent that was given up, by the key of its problem."""
+        match problem.split("/"):
+            case ["vanished", node]:
+                self.running.pop(node, None)
+            case ["given_up", node, agent]:
+                self.given_up.pop((node, agent), None)
+            case _:
+                pass
+
+    def totals(self, now_s: float) -> TurnTotals:
+        """Sum the turns of this hour and of the 24 hours before it."""
+        first = (now_s - HISTORY_S) // 3600
+        return sum((totals for hour, totals in self._hours.items() if hour >= first), TurnTotals())
+
+    def expire(self, now_s: float) -> None:
+        """Forget what is over, or older than the stream."""
+        oldest_s = now_s - HISTORY_S
+        while self.recent and self.recent[0].at_s < oldest_s:
+            self.recent.popleft()
+        self.series = {key: each for key, each in self.series.items() if now_s - each.latest.at_s <= QUIET_S}
+        self.running = {key: each for key, each in self.running.items() if each.at_s >= oldest_s}
+        self.given_up = {key: each for key, each in self.given_up.items() if each.at_s >= oldest_s}
+        self.conversations = {key: each for key, each in self.conversations.items() if each.last_s >= oldest_s}
+
+    def _started(self, entry: HistoryEntry) -> None:
+        before = self.running.get(entry.node)
+        if before is not None and before.epoch > entry.epoch:
+            return
+        if before is not None and before.epoch < entry.epoch:
+            self.count(replace(before, kind="crash", agent=entry.node, at_s=entry.at_s))
+        put_newest(self.running, entry.node, entry, MAX_NODES)
+        for key, failure in list(self.given_up.items()):
+            if failure.node == entry.node and failure.epoch < entry.epoch:
+                del self.given_up[key]
+
+    def _stopped(self, entry: HistoryEntry) -> None:
+        started, crashes = self.running.get(entry.node), self.series.get(("crash", entry.node, ""))
+        if started is not None and started.epoch == entry.epoch:
+            del self.running[entry.node]
+        elif crashes is not None and crashes.latest.epoch == entry.epoch:
+            crashes.count -= 1  # The new process started before the old process stopped, so that was no crash.
+
+    def _turn(self, entry: HistoryEntry) -> None:
+        turn, hour = TurnTotals.of(entry), int(entry.at_s // 3600)
+        key = (entry.agent, detail_text(entry, "session"))
+        put_newest(self.conversations, key, self.conversations.get(key, TurnTotals()) + turn, MAX_KEYS)
+        put_newest(self._hours, hour, self._hours.get(hour, TurnTotals()) + turn, 25)

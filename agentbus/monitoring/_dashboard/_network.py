@@ -1,0 +1,315 @@
+"""Collect the dashboard's facts from the network.
+
+The history and the fault events are subscriptions, which cost nothing while nothing happens. Everything else is polled,
+and only while somebody watches. Each source has its own task, so that a slow source does not delay the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from google.protobuf.message import DecodeError, Message
+
+from ..._inspection._discovery import Census, Service, read_services
+from ..._inspection._healing_log import log_place, read_events
+from ..._inspection._queries import CommandConnection
+from ...errors import AgentBusError, StorageFailed
+from ...faults import Fault, PeerEvent
+from ...healing._codec import HealingAction
+from ...messaging._history import HistoryEntry, follow_history, history_spec
+from ...messaging._serialization import full_name
+from ...runtime._identity_protocol import NodeIdentity
+from ...runtime._node import Node
+from ...transports._interface import Headers, Inspecting, StoredMessage
+from ._fleet import MISSES, Fleet, counted_failures
+from ._history_index import RECENT, HistoryIndex, put_newest
+from ._incidents import SHOWN_S, Incidents
+from ._pending import PendingWork
+
+ROUND_S = 2.0
+"""Seconds between two rounds of discovery, for up to 1,000 agents. The time grows with larger fleets."""
+ANSWER_S = 1.2
+"""How long a round waits for a node that should answer."""
+WATCHED_S = 5.0
+"""Polling ends this long after the page's last request."""
+FIRST_FACTS_S = 4.0
+"""How long a request waits for fresh facts after a time without polling."""
+RECONNECT_S = 10.0
+"""The time that nodes have to reconnect after the dashboard has reconnected."""
+SEARCH_S = 60.0
+"""How long the result of a search through the whole stream is reused."""
+
+NEEDS = {
+    "Agents": ("observer", "operator"),
+    "History": ("operator",),
+    "Dead letters": ("operator",),
+    "Approvals": ("agent", "approver", "operator"),
+    "Budgets": ("agent", "operator"),
+}
+"""The roles that may read each source."""
+
+
+class NetworkFacts:
+    """The facts about one realm, and the tasks that keep them current.
+
+    Args:
+        node: A started node without agents.
+        identity, role: The node's identity and its role. Both are None in a realm without identities.
+
+    Attributes:
+        errors: Why a source could not be read, by source.
+        notices: Which sources are never read, and why.
+        durable_behaviors: The agent and behavior of each durable name whose events are being retried.
+    """
+
+    def __init__(self, node: Node, identity: NodeIdentity | None, role: str | None) -> None:
+        self.node, self.realm = node, node.subjects.realm
+        self._identity, self._role = identity, role
+        self.link = CommandConnection(node.transport, f"{node.name}.dashboard-{secrets.token_hex(8)}", self.realm)
+        self.fleet, self.history, self.incidents = Fleet(), HistoryIndex(), Incidents()
+        self.pending = PendingWork(node, self.link)
+        self.errors: dict[str, str] = {}
+        self.notices: list[str] = []
+        self.durable_behaviors: dict[str, tuple[str, str]] = {}
+        self.polled_s: float | None = None
+        self._loop, self._started_s = asyncio.get_running_loop(), time.time()
+        self._watched = asyncio.Event()
+        self._watched_until = self._judge_from = 0.0
+        self._connections = node.connections
+        self._fresh: dict[str, asyncio.Event] = {}
+        self._history_read = False
+        self._searches: dict[object, tuple[float, list[HistoryEntry]]] = {}
+        self._searching = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._closers: list[Callable[[], object]] = []
+
+    def may_read(self, source: str) -> bool:
+        return self._role is None or self._role in NEEDS[source]
+
+    def start(self, missing_extras: dict[str, str]) -> None:
+        """Start reading. `missing_extras` names the extra that a source needs and that is not installed."""
+        sources: dict[str, tuple[Callable[[], Awaitable[None]], float]] = {
+            "History": (self._read_history, ROUND_S),
+            "Agents": (self._read_agents, ROUND_S),
+            "Dead letters": (self.pending.read_letters, ROUND_S),
+            "Approvals": (self.pending.read_calls, ROUND_S),
+            "Budgets": (self.pending.read_budgets, 5.0),
+        }
+        for source, (read, period_s) in sources.items():
+            if not self.may_read(source):
+                self.notices.append(f"{source}: not shown, because the role {self._role} may not read them.")
+            elif source in missing_extras:
+                self.notices.append(f"{source}: not shown. Install 'agentbus-network[{missing_extras[source]}]'.")
+            else:
+                self._fresh[source] = asyncio.Event()
+                self.spawn(self._poll(source, read, period_s), source)
+        if self.may_read("Agents"):
+            self._subscribe(PeerEvent, self.incidents.on_peer)
+            self._subscribe(Fault, self.incidents.on_fault)
+            self._subscribe(HealingAction, self.incidents.on_action)
+
+    def spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        self._tasks.append(self._loop.create_task(work, name=f"dashboard: {name}"))
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for close in self._closers:
+            close()
+
+    async def watch(self) -> None:
+        """Keep polling for `WATCHED_S`. If polling had ended, wait briefly for fresh facts."""
+        self._watched_until = self._loop.time() + WATCHED_S
+        self._watched.set()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_FACTS_S):
+                for fresh in self._fresh.values():
+                    await fresh.wait()
+
+    @property
+    def settled(self) -> bool:
+        """Whether every source has been tried since polling began, and the broker is connected."""
+        return self.node.transport.connected and all(fresh.is_set() for fresh in self._fresh.values())
+
+    async def _poll(self, source: str, read: Callable[[], Awaitable[None]], period_s: float) -> None:
+        while True:
+            if self._loop.time() > self._watched_until:
+                self._fresh[source].clear()
+                self._watched.clear()
+                await self._watched.wait()
+            began = self._loop.time()
+            if self.node.transport.connected:
+                await self._attempt(source, read)
+            self._fresh[source].set()
+            took_s = self._loop.time() - began
+            if source == "Agents":
+                await asyncio.sleep(max(0.2, period_s * max(1.0, len(self.fleet.services) / 1000) - took_s))
+            else:
+                await asyncio.sleep(max(period_s, min(30.0, 4 * took_s)))
+
+    async def _attempt(self, source: str, read: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await read()
+        except AgentBusError as error:
+            self.errors[source] = str(error)
+        except Exception as error:  # One malformed reply must not end the polling of its source.
+            if source not in self.errors:
+                self.node.log.error("the dashboard cannot read a source", source=source, exc_info=error)
+            self.errors[source] = f"{type(error).__name__}: {error}"
+        else:
+            self.errors.pop(source, None)
+            if self.node.transport.connected and (source == "Agents" or not self.may_read("Agents")):
+                self.polled_s = self.fleet.at_s or time.time()
+
+    # -- discovery ---------------------------------------------------------------------------------------------------
+
+    async def _read_agents(self) -> None:
+        if "History" in self._fresh:  # Until the history is read, nodes that have stopped would seem to be missing.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._fresh["History"].wait(), ROUND_S)
+        await self._round()
+        if any(silence.misses < MISSES for silence in self.fleet.silent.values()):
+            await self._round()
+        await self._find_retried_behaviors()
+
+    async def _round(self) -> None:
+        if self.node.connections != self._connections:
+            self._connections, self._judge_from = self.node.connections, self._loop.time() + RECONNECT_S
+        expected = {(entry.node, entry.epoch) for entry in self.history.running.values()}
+        if not self._history_read:
+            expected.clear()
+        elif self._loop.time() < self._judge_from:
+            expected &= self.fleet.silent.keys()
+        census = Census()
+        for node, epoch in expected:
+            if not self.fleet.vanished(node, epoch):
+                census.expect(self.realm, node, epoch)
+        asked_s = time.time()
+        replies = await self.link.collect("$SRV.STATS", timeout_s=ANSWER_S, census=census)
+        if not self.node.transport.connected or self.node.connections != self._connections:
+            return
+        if not replies:
+            await self.node.transport.flush()  # Raises if the broker is silent, and not the nodes.
+        services = [service for service in read_services((), replies) if service.realm == self.realm]
+        for service in services:
+            unrecorded = not self._history_read or service.node not in self.history.running
+            if unrecorded and (before := self.fleet.services.get(service.id)) is not None:
+                for entry in counted_failures(before, service, asked_s):
+                    self.history.count(entry)
+        self.fleet.observe(services, expected, asked_s)
+        self.incidents.review(self.fleet.nodes(), asked_s)
+        self.history.expire(asked_s)
+
+    async def _find_retried_behaviors(self) -> None:
+        retried = {name: trend.agent for (_, name), trend in self.fleet.queues.items() if trend.retrying}
+        found = {name: place for name, place in self.durable_behaviors.items() if name in retried}
+        for name in list(retried.keys() - found.keys())[:2]:
+            agent = retried[name]
+            behaviors = {key: text for each in await self.describe(agent) for key, text in each.behaviors.items()}
+            mine = (k for k, text in behaviors.items() if text.endswith(f"durable {name}") or name.endswith(f"-{k}"))
+            found[name] = agent, next(mine, "")
+        self.durable_behaviors = found
+
+    async def describe(self, agent: str) -> list[Service]:
+        """Ask the running agents of this name for their descriptions."""
+        replies = await self.link.collect(f"$SRV.INFO.{agent}", timeout_s=ANSWER_S)
+        return [service for service in read_services(replies, ()) if service.realm == self.realm]
+
+    # -- history -----------------------------------------------------------------------------------------------------
+
+    async def _read_history(self) -> None:
+        """Subscribe on first use, and wait until the stored entries have arrived."""
+        if self._history_read:
+            return
+        transport = self.node.transport
+        assert isinstance(transport, Inspecting)
+        reading = await follow_history(transport, self.realm, self.history.add, after=self.history.sequence)
+        try:
+            state = await transport.stream_state(history_spec(self.realm).name)
+        except BaseException:
+            reading.stop()
+            raise
+        self._closers.append(reading.stop)
+        self.spawn(self._replay_healing(), "healing log")
+        # The last entry may be malformed and never arrive, so two seconds without progress also end the wait.
+        stalled = 0
+        while state.messages and self.history.sequence < state.last and stalled < 40:
+            before = self.history.sequence
+            await asyncio.sleep(0.05)
+            stalled = stalled + 1 if self.history.sequence == before else 0
+        self._history_read = True
+
+    async def search(self, key: object, wanted: Callable[[HistoryEntry], bool], limit: int) -> list[HistoryEntry]:
+        """Return the newest `limit` entries that are `wanted`. Equal searches must have the same `key`."""
+        found = [entry for entry in reversed(self.history.recent) if wanted(entry)][:limit]
+        if len(found) == limit or len(self.history.recent) < RECENT:
+            return found
+        async with self._searching:
+            at, older = self._searches.get(key, (-SEARCH_S, []))
+            if self._loop.time() - at >= SEARCH_S and self.node.transport.connected:
+                older = await self._scan(wanted, limit)
+                put_newest(self._searches, key, (self._loop.time(), older), 16)
+        merged = {entry.sequence: entry for entry in (*older, *found)}
+        return [merged[sequence] for sequence in sorted(merged, reverse=True)[:limit]]
+
+    async def _scan(self, wanted: Callable[[HistoryEntry], bool], limit: int) -> list[HistoryEntry]:
+        found: deque[HistoryEntry] = deque(maxlen=limit)
+        end, done = self.history.sequence, asyncio.Event()
+
+        def receive(entry: HistoryEntry) -> None:
+            if wanted(entry):
+                found.append(entry)
+            if entry.sequence >= end:
+                done.set()
+
+        reading = await follow_history(self.node.transport, self.realm, receive)
+        try:
+            await asyncio.wait_for(done.wait(), 25.0)
+        except TimeoutError:
+            raise StorageFailed("the history was not read within 25 s. Try again") from None
+        finally:
+            reading.stop()
+        return list(found)
+
+    # -- faults and healing ------------------------------------------------------------------------------------------
+
+    def _subscribe(self, kind: type[Message], handle: Callable[[Any, str, float], None]) -> None:
+        for subject in self.node.subjects.events(full_name(kind), ">"):
+            self._closers.append(
+                self.node.transport.subscribe(subject, partial(self._on_event, kind, handle)).unsubscribe
+            )
+
+    def _on_event(
+        self,
+        kind: type[Message],
+        handle: Callable[[Any, str, float], None],
+        subject: str,
+        body: bytes,
+        _reply: str,
+        _headers: Headers | None,
+    ) -> None:
+        with suppress(AgentBusError, DecodeError):
+            for event in read_events(kind, subject, body, self._identity, durable=False):
+                handle(event, subject.rpartition(".")[2], time.time())
+
+    async def _replay_healing(self) -> None:
+        """Add the stored steps of the time before the dashboard started."""
+        started_s = self._started_s
+        stream, subjects = log_place(self.node.transport, self.realm)
+
+        def receive(stored: StoredMessage) -> None:
+            if started_s - SHOWN_S < stored.time_s < started_s:
+                with suppress(AgentBusError, DecodeError):
+                    for action in read_events(HealingAction, stored.subject, stored.body, self._identity, durable=True):
+                        self.incidents.on_action(action, "", stored.time_s)
+
+        with suppress(AgentBusError):  # The stream does not exist if nothing was ever stored.
+            self._closers.append((await self.node.transport.follow(stream, subjects, receive, after=0)).stop)

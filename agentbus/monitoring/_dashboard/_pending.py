@@ -1,0 +1,129 @@
+"""Read what waits for a person: dead letters, approvals and budgets.
+
+Approvals need the extra ``security`` and budgets need ``models``, so their modules are imported on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+from ..._inspection._dead_letters import all_letters, durable_of
+from ..._inspection._queries import CommandConnection
+from ...runtime._node import Node
+from ...transports._interface import Inspecting
+
+if TYPE_CHECKING:
+    from ..._inspection._approvals import ListedCall
+
+TIMEOUT_S = 2.0
+MAX_LETTERS = 100_000
+MAX_BUDGETS = 1000
+
+
+class LetterSummary(NamedTuple):
+    """A dead letter without its event."""
+
+    number: int
+    at_s: float
+    behavior: str
+    durable: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BudgetUse:
+    """One account of a budget. `share` is the spent fraction, and `since_s` is when it was first seen above 80 %."""
+
+    key: str
+    name: str
+    owner: str
+    per: str
+    scope: str
+    share: float
+    spent: str
+    since_s: float | None
+
+
+class PendingWork:
+    """The results of the last reads.
+
+    Attributes:
+        letters: The oldest `MAX_LETTERS` dead letters.
+        calls: The calls that wait for approval, most urgent first.
+        calls_since_s: When each of those calls was first seen, by ID.
+        budgets: The accounts with the largest spent share.
+    """
+
+    def __init__(self, node: Node, link: CommandConnection) -> None:
+        self._node, self._link = node, link
+        self._reading_letters = asyncio.Lock()
+        self._stored = (0, 0)  # the number of messages in the dead-letter stream, and its last sequence number
+        self.letters: list[LetterSummary] = []
+        self.calls: list[ListedCall] = []
+        self.calls_since_s: dict[str, float] = {}
+        self.budgets: list[BudgetUse] = []
+
+    async def read_letters(self) -> None:
+        """Read the new letters. Read all letters again only if some were deleted."""
+        node = self._node
+        assert isinstance(node.transport, Inspecting)
+        async with self._reading_letters:
+            await node.streams.ensure()
+            state = await node.transport.stream_state(node.streams.dead)
+            messages, last = self._stored
+            if (state.messages, state.last) == self._stored:
+                return
+            letters = list(self.letters) if state.messages - messages == state.last - last > 0 else []
+            if len(letters) < MAX_LETTERS:
+                async for each in all_letters(node, after=letters[-1].number if letters else 0):
+                    texts = map(sys.intern, (each.behavior[:200], durable_of(each)[:200], each.reason[:400]))
+                    letters.append(LetterSummary(each.number, each.time_s, *texts))
+                    if len(letters) == MAX_LETTERS:
+                        break
+            self.letters, self._stored = letters, (state.messages, state.last)
+
+    async def read_calls(self) -> None:
+        from ..._inspection._approvals import ask_desks, by_urgency
+
+        self.calls = by_urgency(await ask_desks(self._link, self._node.subjects.realm, "", TIMEOUT_S))
+        now_s = time.time()
+        self.calls_since_s = {each.call.id: self.calls_since_s.get(each.call.id, now_s) for each in self.calls}
+
+    async def read_budgets(self) -> None:
+        from ...conversations.budgets import list_budgets
+        from ...conversations.budgets._model import amount
+
+        known = {use.key: use.since_s for use in self.budgets}
+        found: list[BudgetUse] = []
+        for info in await list_budgets(self._node):
+            account, unit = info.account, info.account.unit
+            share = account.spent / max(account.limit, 1)
+            use = BudgetUse(
+                key=info.key,
+                name=info.name,
+                owner=info.owner,
+                per=info.per,
+                scope=account.scope[:200],
+                share=share,
+                spent=f"{amount(account.spent, unit)} of {amount(account.limit, unit)} {unit}",
+                since_s=(known.get(info.key) or time.time()) if share >= 0.8 else None,
+            )
+            found.append(use)
+        self.budgets = sorted(found, key=lambda use: -use.share)[:MAX_BUDGETS]
+
+    def select(
+        self, *, failure: str = "", behavior: str = "", reason: str = "", through: int = 0
+    ) -> list[LetterSummary]:
+        """Return the letters whose reason contains `failure`, or that have exactly this behavior and reason."""
+        wanted = failure.lower()
+        return [
+            letter
+            for letter in self.letters
+            if wanted in letter.reason.lower()
+            and (not (behavior or reason) or (letter.behavior, letter.reason) == (behavior, reason))
+            and (not through or letter.number <= through)
+        ]

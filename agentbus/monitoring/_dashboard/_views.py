@@ -1,0 +1,309 @@
+"""Build the JSON for each view of the page. ``static/views.js`` has a function of the same name for each."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from ..._inspection._cause_tree import CauseTree, rows
+from ..._inspection._discovery import Service
+from ..._inspection._queries import find_chain
+from ...messaging._history import HistoryEntry
+from ._history_index import (
+    FAILURES,
+    TurnTotals,
+    detail_counts,
+    detail_number,
+    detail_text,
+    error_of,
+    matches,
+    put_newest,
+)
+from ._network import ANSWER_S, NetworkFacts
+from ._pending import LetterSummary
+from ._problems import Problem, find_problems
+
+if TYPE_CHECKING:
+    from ...security.approvals import WaitingCall
+
+Json = dict[str, Any]
+Query = Mapping[str, str]
+
+PAGE = 100
+"""The number of rows in a list."""
+CHIPS = 12
+"""The number of agents that a node's tile shows before it is expanded."""
+TREE_S = 5.0
+"""How long a tree of causes is reused."""
+
+
+class PageViews:
+    """Answers the page's requests for its views.
+
+    Args:
+        show_request: Formats the request of a call that waits for approval.
+        approval_hint: Explains why the page cannot approve calls, or is empty.
+    """
+
+    def __init__(self, facts: NetworkFacts, show_request: Callable[[WaitingCall], str], approval_hint: str) -> None:
+        self._facts, self._show_request, self._approval_hint = facts, show_request, approval_hint
+        self._descriptions: dict[str, Service] = {}
+        self._trees: dict[str, tuple[float, list[tuple[str, str, str, str]]]] = {}
+        self.by_name: dict[str, Callable[[Query, list[Problem]], Awaitable[Json]]] = {
+            "problems": self._problems,
+            "nodes": self._nodes,
+            "agent": self._agent,
+            "conversations": self._conversations,
+            "conversation": self._conversation,
+            "turn": self._turn,
+            "approvals": self._approvals,
+            "dead-letters": self._dead_letters,
+            "history": self._history,
+        }
+
+    def problems(self) -> list[Problem]:
+        facts = self._facts
+        now_s = time.time() if facts.node.transport.connected else facts.polled_s or time.time()
+        return find_problems(facts.fleet, facts.history, facts.incidents, facts.pending, facts.durable_behaviors, now_s)
+
+    async def render(self, name: str, query: Query) -> Json:
+        """Return a view, together with what the page shows around every view."""
+        facts, problems = self._facts, self.problems()
+        view = await self.by_name[name](query, problems)
+        counts = {"problems": problems, "approvals": facts.pending.calls, "dead-letters": facts.pending.letters}
+        return {
+            "realm": facts.realm,
+            "now_s": time.time(),
+            "age_s": None if facts.polled_s is None else time.time() - facts.polled_s,
+            "connected": facts.node.transport.connected,
+            "notices": [
+                *(f"{source}: not read. {error[:1000]}" for source, error in facts.errors.items()),
+                *facts.notices,
+            ],
+            "counts": {key: len(found) for key, found in counts.items()},
+            "view": view,
+        }
+
+    async def _problems(self, query: Query, problems: list[Problem]) -> Json:
+        fleet = self._facts.fleet
+        shown = [each for at, each in enumerate(problems) if at < 2 * PAGE or each.key == query.get("problem")]
+        return {
+            "problems": [asdict(problem) | {"amount": problem.amount} for problem in shown],
+            "total": len(problems),
+            "nodes": len(fleet.nodes()),
+            "agents": len(fleet.services),
+            "rate": sum(fleet.rates.values()),
+            "complete": self._facts.settled and not self._facts.errors and self._facts.may_read("Agents"),
+        }
+
+    async def _nodes(self, _: Query, problems: list[Problem]) -> Json:
+        fleet, incidents = self._facts.fleet, self._facts.incidents.nodes
+        troubled, keys = {problem.agent for problem in problems}, {problem.key for problem in problems}
+        hosted: dict[str, list[Service]] = {node: [] for node in incidents}
+        hosted |= {node: [] for node, _ in fleet.silent if node in self._facts.history.running}
+        for service in fleet.services.values():
+            hosted.setdefault(service.node, []).append(service)
+        tiles: list[Json] = []
+        for node in sorted(hosted, key=lambda name: (name.rstrip("0123456789"), len(name), name)):
+            services, incident = hosted[node], incidents.get(node)
+            agents = [{"name": each.name, "state": each.state, "problem": each.name in troubled} for each in services]
+            agents += [
+                {"name": agent, "state": "given up", "problem": False}
+                for where, agent in self._facts.history.given_up
+                if where == node and f"given_up/{node}/{agent}" in keys
+            ]
+            agents.sort(key=lambda agent: not agent["problem"] and agent["state"] == "running")
+            state = incident.stage if incident else "running" if services else "silent"
+            if f"vanished/{node}" in keys and state in ("silent", "healed", "injected"):
+                state = "vanished"
+            steps = incident.steps if incident else ()
+            tile = {"key": node, "name": node, "state": state, "agents": agents[:CHIPS], "more": agents[CHIPS:]}
+            tiles.append(
+                {
+                    **tile,
+                    "started_s": _started_s(services[0]) if services else None,
+                    "rate": sum(fleet.rates.get(service.id, 0.0) for service in services),
+                    "steps": [{"at_s": s.at_s, "stage": s.stage, "text": s.text, "by": len(s.by)} for s in steps],
+                }
+            )
+        return {"nodes": tiles}
+
+    async def _agent(self, query: Query, _: list[Problem]) -> Json:
+        name, fleet = query.get("name", ""), self._facts.fleet
+        services = fleet.named(name)
+        if services and services[0].id not in self._descriptions and self._facts.settled:
+            described = await self._facts.describe(name)
+            put_newest(self._descriptions, services[0].id, (described or services)[0], PAGE)
+        info = self._descriptions.get(services[0].id, services[0]) if services else Service(id="", name=name)
+        behaviors = _summed(service.counters for service in services)
+        for row in behaviors:
+            row["failed"] += row["refused"] + row["malformed"]
+            done = row["handled"] + row["failed"]
+            row |= {
+                "description": info.behaviors.get(row["name"], ""),
+                "mean_s": row["busy_s"] / done if done else None,
+            }
+        durables = sorted({durable for service in services for durable in service.durables})
+        queues: list[Json] = (
+            [{"name": "mailboxes", "waiting": sum(each.queued for each in services)}] if services else []
+        )
+        for durable in durables:
+            trend = fleet.queues["durable", durable]
+            queues.append({"name": f"durable {durable}", "waiting": trend.waiting, "retrying": trend.retrying})
+        failures = await self._facts.search(("agent", name), lambda e: e.agent == name and e.kind in FAILURES, 10)
+        return {
+            "description": info.description[:1000],
+            "instances": [
+                {"node": each.node, "state": each.state, "restarts": each.restarts, "started_s": _started_s(each)}
+                for each in services[:PAGE]
+            ],
+            "behaviors": behaviors,
+            "queues": queues,
+            "tools": _summed(service.tools for service in services),
+            "models": _summed(service.models for service in services),
+            "samples": list(fleet.samples.get(name, ())),
+            "failures": [_entry(entry) for entry in failures],
+        }
+
+    def _running(self) -> list[Json]:
+        services = self._facts.fleet.services.values()
+        turns = [asdict(turn) | {"agent": service.name} for service in services for turn in service.turns]
+        return sorted(turns, key=lambda turn: turn["started_s"])
+
+    async def _conversations(self, _query: Query, _: list[Problem]) -> Json:
+        history = self._facts.history
+        newest = list(history.conversations.items())[: -2 * PAGE - 1 : -1]
+        return {
+            "sum": asdict(history.totals(time.time())),
+            "running": self._running()[:PAGE],
+            "conversations": [asdict(totals) | {"agent": key[0], "session": key[1]} for key, totals in newest],
+            "budgets": [asdict(use) for use in self._facts.pending.budgets[:20]],
+        }
+
+    async def _conversation(self, query: Query, _: list[Problem]) -> Json:
+        key = (query.get("agent", ""), query.get("session", ""))
+        turns, before = await self._page(
+            query, ("conversation", key), lambda e: e.kind == "turn" and (e.agent, detail_text(e, "session")) == key
+        )
+        totals = self._facts.history.conversations.get(key) or sum(map(TurnTotals.of, turns), TurnTotals())
+        running = [turn for turn in self._running() if (turn["agent"], turn["session"]) == key]
+        return {"turns": [_turn(entry) for entry in turns], "before": before, "sum": asdict(totals), "running": running}
+
+    async def _turn(self, query: Query, _: list[Problem]) -> Json:
+        facts, wanted = self._facts, query.get("id", "")[:1000]
+        running = [turn for turn in self._running() if turn["id"] == wanted]
+        at_s, tree = self._trees.get(wanted, (0.0, []))
+        if wanted and time.time() - at_s > TREE_S and facts.node.transport.connected:
+            chain = await find_chain(facts.link, facts.realm, wanted, ANSWER_S)
+            tree = list(rows(chain, CauseTree(chain), facts.realm, 5 * PAGE)) if chain.known else []
+            put_newest(self._trees, wanted, (time.time(), tree), 16)
+        ended: list[HistoryEntry] = []
+        if not running:
+            ended = await facts.search(
+                ("turn", wanted), lambda e: e.kind == "turn" and e.details.get("id") == wanted, 1
+            )
+        return {"turns": [_turn(entry) for entry in ended], "running": running, "tree": tree}
+
+    async def _history(self, query: Query, _: list[Problem]) -> Json:
+        words = query.get("q", "").lower().split()[:20]
+        found, before = await self._page(query, tuple(words), lambda entry: not words or matches(entry, words))
+        return {"entries": [_entry(entry) for entry in found], "before": before}
+
+    async def _page(
+        self, query: Query, key: object, wanted: Callable[[HistoryEntry], bool]
+    ) -> tuple[list[HistoryEntry], int]:
+        """Return one page of entries, and the value of ``before`` for the next page, or 0 if there is none."""
+        text = query.get("before", "")
+        before = int(text) if text.isascii() and text.isdecimal() and len(text) < 20 else 1 << 63
+        found = await self._facts.search(
+            (key, before), lambda entry: entry.sequence < before and wanted(entry), PAGE + 1
+        )
+        return found[:PAGE], found[PAGE - 1].sequence if len(found) > PAGE else 0
+
+    async def _dead_letters(self, query: Query, _: list[Problem]) -> Json:
+        letters = self._facts.pending.select(failure=query.get("failure", ""))
+        groups: dict[tuple[str, str], list[LetterSummary]] = {}
+        for letter in letters:
+            groups.setdefault((letter.behavior, letter.reason), []).append(letter)
+        return {
+            "count": len(letters),
+            "through": letters[-1].number if letters else 0,
+            "more": max(0, len(groups) - PAGE),
+            "groups": [
+                group[0]._asdict() | {"count": len(group), "first_s": group[0].at_s, "last_s": group[-1].at_s}
+                for group in sorted(groups.values(), key=len, reverse=True)[:PAGE]
+            ],
+        }
+
+    async def _approvals(self, query: Query, _: list[Problem]) -> Json:
+        facts, calls = self._facts, self._facts.pending.calls[:PAGE]
+        if calls and (wanted := query.get("id", "")):  # A list leaves out large requests.
+            from ..._inspection._approvals import ask_desks, by_urgency
+
+            calls = by_urgency(await ask_desks(facts.link, facts.realm, wanted, ANSWER_S)) or calls
+        listed = [
+            {
+                "id": each.call.id,
+                "approval": each.call.approval,
+                "name": each.name,
+                "node": each.desk.node,
+                "asked_by": each.asked_by,
+                "agreed": ", ".join(each.call.agreed),
+                "remaining_s": each.call.remaining_ms / 1000,
+                "bytes": each.call.payload_size,
+                "request": self._show_request(each.call) if each.complete else "",
+                "sha256": each.sha256.hex() if each.complete else "",
+            }
+            for each in calls
+        ]
+        return {"calls": listed, "hint": self._approval_hint}
+
+
+def _started_s(service: Service) -> float | None:
+    return service.started.timestamp() if service.started else None
+
+
+def _summed(instances: Iterable[Mapping[str, Any]]) -> list[Json]:
+    """Add up the counters of an agent's instances, and return one row for each name."""
+    sums: dict[str, Counter[str]] = {}
+    for counted in instances:
+        for name, counters in counted.items():
+            numbers = {key: value for key, value in asdict(counters).items() if not isinstance(value, str)}
+            sums.setdefault(name, Counter()).update(numbers)
+    return [{"name": name, **counts} for name, counts in sums.items()]
+
+
+def _turn(entry: HistoryEntry) -> Json:
+    return {
+        **asdict(TurnTotals.of(entry)),
+        **{name: detail_text(entry, name) for name in ("id", "outcome")},
+        "sequence": entry.sequence,
+        "at_s": entry.at_s,
+        "behavior": entry.behavior[:200],
+        "error": error_of(entry),
+        "tools": detail_counts(entry, "tools"),
+        "duration_s": detail_number(entry, "duration_s"),
+    }
+
+
+def _entry(entry: HistoryEntry) -> Json:
+    summary, turn = entry.name or entry.behavior, ""
+    if entry.kind == "turn":
+        session, turn = detail_text(entry, "session"), detail_text(entry, "id")
+        summary = f"{entry.behavior}: {detail_text(entry, 'outcome')}{f', session {session}' * bool(session)}"
+    action = entry.kind == "action"
+    return {
+        "sequence": entry.sequence,
+        "at_s": entry.at_s,
+        "kind": entry.kind,
+        "node": entry.node,
+        "agent": entry.agent[:200],
+        "summary": entry.text if action else summary[:1000],
+        "turn": turn,
+        "count": entry.count,
+        "error": "" if action else error_of(entry),
+        "stack": entry.stack,
+    }

@@ -1,0 +1,125 @@
+// Formats and small components that several views use.
+
+import { h } from "./dom.js";
+
+/** The server's time at the last update. Ages are computed from it, because the browser's clock may differ. */
+export const clock = { now: 0 };
+
+export const number = (value) =>
+  Number(value ?? 0).toLocaleString("en", Math.abs(value) < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 });
+
+export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+export function duration(seconds) {
+  const whole = Math.max(0, Math.floor(seconds));
+  if (whole < 60) return `${whole} s`;
+  if (whole < 3600) return `${Math.floor(whole / 60)} min`;
+  if (whole < 172800) return `${Math.floor(whole / 3600)} h ${Math.floor(whole / 60) % 60} min`;
+  return `${Math.floor(whole / 86400)} days`;
+}
+
+export function latency(seconds) {
+  if (seconds == null) return "–";
+  return seconds < 1 ? `${number(seconds * 1000)} ms` : `${number(seconds)} s`;
+}
+
+export const ago = (at) => `${duration(clock.now - at)} ago`;
+
+export function time(at) {
+  const date = new Date(at * 1000);
+  const day = clock.now - at > 12 * 3600 ? `${date.toLocaleDateString("en", { month: "short", day: "numeric" })}, ` : "";
+  return h("span.time", { title: date.toLocaleString() }, day + date.toLocaleTimeString("en-GB"));
+}
+
+export function address(view, parameters = {}) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+  return `./${view}${query && "?"}${query}`;
+}
+
+export const link = (text, view, parameters) => h("a", { href: address(view, parameters) }, text);
+
+export const agentLink = (name) => name && link(name, "agent", { name });
+
+export const badge = (text, tone = "plain") => h(`span.badge.${tone}`, text);
+
+export const heading = (title, summary, ...more) =>
+  h("div.heading", h("div", h("h1", title), summary && h("p.muted", summary)), more);
+
+export const empty = (text) => h("p.empty", text);
+
+export const section = (title, ...content) => h("section", { "data-key": title }, h("h2", title), content);
+
+/** A button that first asks `question`, and then posts `body` to the action `name`. */
+export function control(label, name, body, question, { tone = "plain", detail = "", reason = false } = {}) {
+  const request = JSON.stringify({ label, name, body, question, tone, detail, reason });
+  return h(`button.${tone}`, { "data-action": "ask", "data-request": request }, label);
+}
+
+export const figures = (...pairs) =>
+  h("dl.figures", pairs.map(([name, value]) => h("div", h("dt", name), h("dd", value))));
+
+/** A table. A column whose name starts with "#" holds numbers. On a phone, each row becomes a list. */
+export function table(columns, rows, cells, key = () => null) {
+  const names = columns.map((column) => column.replace("#", ""));
+  const kind = (index) => (columns[index].startsWith("#") ? ".number" : "");
+  return h(
+    "div.card.flush",
+    h(
+      "table",
+      h("thead", h("tr", names.map((name, index) => h(`th${kind(index)}`, { scope: "col" }, name)))),
+      h(
+        "tbody",
+        rows.map((row) =>
+          h(
+            "tr",
+            { "data-key": key(row) },
+            cells(row).map((cell, index) => h(`td${kind(index)}`, { "data-label": names[index] }, h("div", cell))),
+          ),
+        ),
+      ),
+    ),
+  );
+}
+
+export function searchForm(view, name, value, label) {
+  return h(
+    "form.search",
+    { role: "search", "data-view": view, "data-key": `search ${value}` },
+    h("input", { type: "search", name, value, placeholder: label, "aria-label": label, maxlength: 400 }),
+    h("button", "Search"),
+  );
+}
+
+export const block = (text) => h("pre", { tabindex: 0 }, text);
+
+export function failure(error, stack) {
+  return [error && h("p.error", error), stack && h("details", h("summary", "Traceback"), block(stack))];
+}
+
+/** A line chart of [time, value] pairs. A null value leaves a gap. */
+export function chart(title, points, format) {
+  const known = points.filter(([, value]) => value != null);
+  const peak = Math.max(0, ...known.map(([, value]) => value));
+  const [first, last] = [points[0]?.[0] ?? 0, points.at(-1)?.[0] ?? 0];
+  const runs = [[]];
+  for (const [at, value] of points) {
+    if (value == null) runs.push([]);
+    else runs.at(-1).push([((at - first) / (last - first || 1)) * 300, 78 - (value / (peak || 1)) * 70]);
+  }
+  const drawn = runs.filter((run) => run.length);
+  const line = (run) => `M${run.map((point) => point.map((value) => value.toFixed(1))).join("L")}h0`;
+  const area = (run) => `${line(run)}V80H${run[0][0].toFixed(1)}Z`;
+  const latest = known.length ? format(known.at(-1)[1]) : "–";
+  const summary = known.length ? `peak ${format(peak)} in the last ${duration(last - first)}` : "no messages yet";
+  return h(
+    "figure.card.chart",
+    h("figcaption", h("span.muted", title), h("strong", latest)),
+    h(
+      "svg",
+      { viewBox: "0 0 300 80", preserveAspectRatio: "none", role: "img", "aria-label": `${title}: ${summary}` },
+      h("path.area", { d: drawn.map(area).join("") }),
+      h("path.line", { d: drawn.map(line).join("") }),
+    ),
+    h("p.muted.small", summary),
+  );
+}

@@ -1,0 +1,243 @@
+// One function for each view. It receives the view's facts, the address's parameters and the allowed controls.
+
+import { h } from "./dom.js";
+import {
+  address, agentLink, ago, badge, block, chart, clock, control, duration, empty, failure, figures, heading, latency,
+  link, number, plural, searchForm, section, table, time,
+} from "./parts.js";
+
+const TONES = {
+  failure: "bad", given_up: "bad", tool_failure: "bad", model_failure: "bad", failed: "bad", vanished: "bad",
+  agreed: "bad", injected: "plain", restart: "warn", refusal: "warn", cancelled: "warn", detected: "warn",
+  healing: "info", action: "info", started: "good", running: "good", done: "good", healed: "good",
+};
+const state = (word) => badge(String(word).replaceAll("_", " "), Object.hasOwn(TONES, word) ? TONES[word] : "plain");
+const calls = (counts) => Object.entries(counts).map(([name, count]) => (count > 1 ? `${name} × ${count}` : name)).join(", ");
+
+function problems({ problems, total, nodes, agents, rate, complete }, parameters, controls) {
+  const summary = `${plural(agents, "agent")} on ${plural(nodes, "node")}, ${number(rate)} messages a second`;
+  const wanted = parameters.problem;
+  const card = (problem) =>
+    h(
+      `li.card.problem.${problem.severe ? "bad" : "warn"}${problem.key === wanted ? ".wanted" : ""}`,
+      { "data-key": problem.key },
+      h(
+        "div.row",
+        badge(problem.kind, problem.severe ? "bad" : "warn"),
+        h("h2", link(problem.title, ...problem.view)),
+        problem.dismissible &&
+          controls.includes("dismiss") &&
+          control("Dismiss", "dismiss", { key: problem.key }, "Remove this problem from the list?", { detail: problem.title }),
+      ),
+      h("p.muted", "Since ", time(problem.since_s), ` (${ago(problem.since_s)}) · `, h("strong", problem.amount)),
+      failure(problem.error, problem.stack),
+    );
+  const calm = complete ? "All is well." : "No problem is known, but some facts are missing.";
+  return [
+    heading("Problems", summary),
+    wanted && !problems.some(({ key }) => key === wanted) && h("p.card", "The problem that this link names is over."),
+    problems.length ? h("ul.stack", problems.map(card)) : h(`p.card.calm.${complete ? "good" : "warn"}`, calm),
+    total > problems.length && empty(`${plural(total - problems.length, "more problem")} are not shown.`),
+  ];
+}
+
+function nodes({ nodes }) {
+  const chip = (agent) => {
+    const trouble = agent.problem ? "problem" : agent.state !== "running" && agent.state;
+    const href = address("agent", { name: agent.name });
+    return h("li", h(`a.chip${trouble ? ".bad" : ""}`, { href }, agent.name, trouble && ` (${trouble})`));
+  };
+  const step = ({ at_s, stage, text, by }) =>
+    h("li", time(at_s), h("span", h(`strong.${TONES[stage]}`, stage), " ", text, by > 1 && h("span.muted", ` (${by} nodes)`)));
+  const tile = (node) =>
+    h(
+      `li.card.tile.${TONES[node.state] ?? "plain"}`,
+      { "data-key": node.key },
+      h("div.row", h("h2", node.name), state(node.state)),
+      node.started_s && h("p.muted.small", `up ${duration(clock.now - node.started_s)} · ${number(node.rate)} messages/s`),
+      node.agents.length > 0 && h("ul.chips", node.agents.map(chip)),
+      node.more.length > 0 &&
+        h("details", h("summary", plural(node.more.length, "more agent")), h("ul.chips", node.more.map(chip))),
+      node.steps.length > 0 && h("ol.steps", node.steps.map(step)),
+    );
+  const well = nodes.filter((node) => ["running", "healed"].includes(node.state)).length;
+  return [
+    heading("Nodes", `${number(well)} of ${number(nodes.length)} running`),
+    nodes.length ? h("ul.tiles", nodes.map(tile)) : empty("No node answers in this realm. Start one with agentbus run."),
+  ];
+}
+
+function agent(facts, { name = "" }) {
+  const listed = (title, columns, rows, cells) => rows.length > 0 && section(title, table(columns, rows, cells));
+  const series = (index) => facts.samples.map((sample) => [sample[0], sample[index]]);
+  return [
+    heading(name || "Agent", facts.instances.length ? facts.description : "No agent with this name is running."),
+    facts.instances.length > 0 &&
+      h(
+        "div.charts",
+        chart("Rate", series(1), (rate) => `${number(rate)} messages/s`),
+        chart("Mean latency", series(2), latency),
+      ),
+    listed("Behaviors", ["Behavior", "Handles", "#Handled", "#Failed", "#Mean time"], facts.behaviors, (row) => [
+      h("strong", row.name), h("span.muted", row.description), number(row.handled), number(row.failed), latency(row.mean_s),
+    ]),
+    listed("Queues", ["Queue", "#Waiting", "#Being retried"], facts.queues, (row) => [
+      row.name, number(row.waiting), row.retrying == null ? "–" : number(row.retrying),
+    ]),
+    listed("Tools", ["Tool", "#Calls", "#Failed", "#Mean time"], facts.tools, (row) => [
+      row.name, number(row.calls), number(row.failures), latency(row.calls ? row.busy_s / row.calls : null),
+    ]),
+    listed("Models", ["Model", "#Calls", "#Failed", "#Tokens", "#Cents"], facts.models, (row) => [
+      row.name, number(row.calls), number(row.failures), number(row.input_tokens + row.output_tokens), number(row.cents),
+    ]),
+    listed("Instances", ["Node", "State", "#Restarts", "#Up"], facts.instances, (row) => [
+      row.node, state(row.state), number(row.restarts), row.started_s ? duration(clock.now - row.started_s) : "–",
+    ]),
+    section("Failures", facts.failures.length ? entries(facts.failures) : empty("No failure in the last 24 hours.")),
+  ];
+}
+
+function runningTurns(turns, controls) {
+  const cancel = (turn) =>
+    turn.durable && controls.includes("cancel")
+      ? control("Cancel turn", "cancel", { id: turn.id }, `Cancel this turn of ${turn.agent} permanently?`, { tone: "danger", detail: turn.id })
+      : turn.durable ? "durable" : "not durable";
+  const cells = (turn) => [
+    link(`${turn.agent}.${turn.behavior}`, "turn", { id: turn.id }), turn.session || "–", ago(turn.started_s), cancel(turn),
+  ];
+  return turns.length > 0 && section("Running turns", table(["Turn", "Session", "Started", "#Control"], turns, cells, (turn) => turn.id));
+}
+
+const totals = (sum) =>
+  figures(["Turns", number(sum.turns)], ["Tool calls", number(sum.tool_calls)], ["Tokens", number(sum.tokens)], ["Cents", number(sum.cents)]);
+
+function conversations({ running, conversations, budgets, sum }, parameters, controls) {
+  const cells = (row) => [
+    link(row.session || "(no session)", "conversation", { agent: row.agent, session: row.session }),
+    agentLink(row.agent), ago(row.last_s), number(row.turns), number(row.failed), number(row.tool_calls),
+    number(row.tokens), number(row.cents),
+  ];
+  const columns = ["Session", "Agent", "Last turn", "#Turns", "#Failed", "#Tool calls", "#Tokens", "#Cents"];
+  const budget = (row) => [
+    h("strong", row.name), row.owner, row.scope ? `${row.per} ${row.scope}` : row.per,
+    h("meter", { value: row.share, low: 0.8, high: 0.99, optimum: 0, "aria-label": `Share of ${row.name} that is spent` }),
+    row.spent,
+  ];
+  return [
+    heading("Conversations", "Turns that are durable or have a session, in the last 24 hours"),
+    totals(sum),
+    runningTurns(running, controls),
+    section("Sessions", conversations.length ? table(columns, conversations, cells, (row) => `${row.agent} ${row.session}`) : empty("No turn has ended yet.")),
+    budgets.length > 0 && section("Budgets", table(["Budget", "Owner", "For", "Share", "#Spent"], budgets, budget)),
+  ];
+}
+
+function turnTable(turns) {
+  const cells = (turn) => [
+    h("a", { href: address("turn", { id: turn.id }) }, time(turn.at_s)), turn.behavior, [state(turn.outcome), " ", turn.error],
+    calls(turn.tools) || "–", latency(turn.duration_s), number(turn.tokens), number(turn.cents),
+  ];
+  return table(["Ended", "Behavior", "Outcome", "Tools", "#Duration", "#Tokens", "#Cents"], turns, cells, (turn) => turn.sequence);
+}
+
+const older = (view, parameters, before) => before > 0 && h("p.pager", link("Older entries", view, { ...parameters, before }));
+
+function conversation({ turns, running, sum, before }, parameters, controls) {
+  return [
+    heading(parameters.session || "Turns without a session", ["A conversation of ", agentLink(parameters.agent)]),
+    totals(sum),
+    runningTurns(running, controls),
+    section("Turns", turns.length ? turnTable(turns) : empty("No turn in the last 24 hours.")),
+    older("conversation", parameters, before),
+  ];
+}
+
+function turn({ turns, running, tree }, { id = "" }, controls) {
+  const cells = ([at, message, , answer]) => [h("span.time", at.slice(0, 12)), h("span.tree", message), answer];
+  const forgotten = "No running node remembers this turn. Nodes keep their newest messages, and only until they stop.";
+  return [
+    heading("Turn", id),
+    runningTurns(running, controls),
+    turns.length > 0 && section("Result", turnTable(turns)),
+    section("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : empty(forgotten)),
+  ];
+}
+
+function entries(rows) {
+  const what = (entry) => [
+    entry.turn ? link(entry.summary, "turn", { id: entry.turn }) : entry.summary,
+    entry.count > 1 && h("strong", ` × ${number(entry.count)}`),
+    failure(entry.error, entry.stack),
+  ];
+  const cells = (entry) => [time(entry.at_s), state(entry.kind), entry.node, agentLink(entry.agent), what(entry)];
+  return h("div.entries", table(["Time", "Event", "Node", "Agent", "Details"], rows, cells, (entry) => entry.sequence));
+}
+
+function history(facts, parameters) {
+  const { q = "" } = parameters;
+  return [
+    heading("History", "Failures, restarts, turns and actions of the last 24 hours", searchForm("history", "q", q, "Search the history")),
+    facts.entries.length ? entries(facts.entries) : empty(q ? "No entry contains all these words." : "The history is empty."),
+    older("history", parameters, facts.before),
+  ];
+}
+
+function deadLetters({ groups, count, through, more }, { failure: text = "" }, controls) {
+  const buttons = (amount, filter, detail) => {
+    const letters = plural(amount, "dead letter");
+    return controls.includes("retry") && h(
+      "div.buttons",
+      control(`Retry ${number(amount)}`, "retry", filter, `Deliver ${letters} again?`, { detail, tone: "primary" }),
+      control(`Drop ${number(amount)}`, "drop", filter, `Delete ${letters} permanently?`, { detail, tone: "danger" }),
+    );
+  };
+  const card = (group) =>
+    h(
+      "li.card",
+      { "data-key": `${group.behavior} ${group.reason}` },
+      h("div.row", h("h2", group.behavior), buttons(group.count, { behavior: group.behavior, reason: group.reason, through }, group.reason)),
+      h("p.muted", h("strong", plural(group.count, "letter")), " · first ", time(group.first_s), " · latest ", time(group.last_s), ` · durable name ${group.durable}`),
+      failure(group.reason),
+    );
+  const selection = `${plural(count, "dead letter")}${text && ` with “${text}” in the failure`}`;
+  return [
+    heading("Dead letters", "Durable events that their handler could not process", searchForm("dead-letters", "failure", text, "Filter by failure")),
+    count ? h("div.row.selection", h("strong", selection), groups.length > 1 && buttons(count, { failure: text, through }, selection)) : empty(text ? "No dead letter has this failure." : "There are no dead letters."),
+    h("ul.stack", groups.map(card)),
+    more > 0 && empty(`${plural(more, "more failure")} are not shown. Use the filter.`),
+  ];
+}
+
+function approvals({ calls: waiting, hint }, parameters, controls) {
+  const buttons = (call) => {
+    const decide = (label, name, tone) =>
+      control(label, name, { id: call.id, sha256: call.sha256 }, `${label} this call of ${call.name}?`, { tone, detail: call.request, reason: true });
+    return h("div.buttons", decide("Approve", "approve", "primary"), decide("Refuse", "refuse", "danger"));
+  };
+  const card = (call) =>
+    h(
+      "li.card",
+      { "data-key": call.id },
+      h("div.row", badge(call.approval, "warn"), h("h2", call.name), call.sha256 && controls.includes("approve") && buttons(call)),
+      h("p.muted", `Asked by ${call.asked_by} · node ${call.node} · ${duration(call.remaining_s)} left`, call.agreed && ` · approved by ${call.agreed}`),
+      call.sha256 ? block(call.request) : link(`Show the request (${plural(call.bytes, "byte")})`, "approvals", { id: call.id }),
+    );
+  return [
+    heading("Approvals", "Calls that wait for a person"),
+    waiting.length ? h("ul.stack", waiting.map(card)) : empty("No call is waiting."),
+    waiting.length > 0 && hint && h("p.pager.muted", hint),
+  ];
+}
+
+/** The function of each view, and the entry of the navigation that it belongs to. */
+export const VIEWS = {
+  problems: [problems, "problems"],
+  nodes: [nodes, "nodes"],
+  agent: [agent, "nodes"],
+  conversations: [conversations, "conversations"],
+  conversation: [conversation, "conversations"],
+  turn: [turn, "conversations"],
+  approvals: [approvals, "approvals"],
+  "dead-letters": [deadLetters, "dead-letters"],
+  history: [history, "history"],
+};
