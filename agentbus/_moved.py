@@ -226,7 +226,8 @@ bidding._decision_history: Decided=DecisionRecord Decisions=DecisionHistory
 bidding._job_records: Audience=KnownBidders
 blackboard._policy_access: Host=BoardHost
 cli._common_options: Act=Subcommand add_acts=add_subcommands
-cli._connection: Inbox=_inspection._queries.ResponseQueue Link=CommandConnection MAX_ANSWERS=_inspection._queries.MAX_ANSWERS
+cli._connection: Inbox=_inspection._queries.ResponseQueue Link=CommandConnection
+    MAX_ANSWERS=_inspection._queries.MAX_ANSWERS
     MAX_BYTES=_inspection._queries.MAX_BYTES QUIET_S=_inspection._queries.QUIET_S
     unfinished=_inspection._queries.unfinished
 cli.commands._dead: PAGE=_inspection._dead_letters.PAGE
