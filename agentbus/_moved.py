@@ -258,7 +258,6 @@ content._lazy_service: Door=LazyContentService
 content.gateway._path_resolution: Found=ResolvedPath
 content.gateway._request: Asked=GatewayRequest Declined=GatewayRefusal
 content.gateway._response: Answer=GatewayResponse
-content.gateway._server: Connections=ConnectionLimiter
 content.provenance._dsse_envelope: Signature=EnvelopeSignature
 content.provenance._lineage: Step=LineageStep
 content.provenance._signed_statements: Claim=OriginClaim Signer=EnvelopeSigner
