@@ -23,6 +23,7 @@ from ..agents._agent import Agent
 from ..agents._context import Context
 from ..agents._decorators import lifespan
 from ..errors import AgentBusError, ConfigurationError
+from ._a2a_server import a2a_routes
 from ._catalog import Catalog
 from ._clients import ClientRegistry
 from ._frontend import Frontend
@@ -35,6 +36,7 @@ PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRo
     mcp_routes,
     chat_routes,
     http_routes,
+    a2a_routes,
 ]
 
 

@@ -1,0 +1,241 @@
+"""A2A at ``/a2a/NAME``, for agents that answer `Ask`. The SDK reads and writes JSON-RPC and REST, in 1.0 and 0.3.
+
+A task is a turn, and a ``contextId`` is a session. The SDK's own request handler runs each task in the server's
+process, so we implement `RequestHandler` on top of `TaskManager`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Generator, Sequence
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from functools import partial
+from typing import NoReturn
+from uuid import uuid4
+
+from a2a import types as a2a
+from a2a.server.context import ServerCallContext
+from a2a.server.request_handlers.request_handler import RequestHandler
+from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes, create_rest_routes
+from a2a.server.routes.common import DefaultServerCallContextBuilder
+from a2a.utils import errors
+from a2a.utils.constants import AGENT_CARD_WELL_KNOWN_PATH, DEFAULT_LIST_TASKS_PAGE_SIZE
+from a2a.utils.proto_utils import validate_proto_required_fields
+from a2a.utils.task import (
+    ListTasksCursor,
+    apply_history_length,
+    decode_list_tasks_cursor,
+    encode_list_tasks_cursor,
+    validate_history_length,
+    validate_page_size,
+)
+from google.protobuf.message import Message
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from ..conversations import Ask, Part
+from ..errors import AgentBusError, NoResponders, said
+from ._a2a_task import ENDED, LiveTask, TaskEvent, text_of_part
+from ._a2a_task_manager import TaskManager, scope_of
+from ._frontend import Frontend, client_of, trace_of
+from ._responses import while_connected
+
+PATH = "/a2a/{agent}"
+LONGEST_CONTEXT_ID = 1024
+INTERFACES = (("JSONRPC", "1.0"), ("HTTP+JSON", "1.0"), ("JSONRPC", "0.3"), ("HTTP+JSON", "0.3"))
+ON_LEAVE = "agentbus.on_leave"
+"""The key in a request's scope of the `ExitStack` that is closed when the request has ended."""
+
+
+@asynccontextmanager
+async def a2a_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+    async with aclosing(TaskManager(frontend.ctx, frontend.bucket)) as tasks:
+        handler, contexts = _A2aHandler(frontend, tasks), _CallContextBuilder()
+        made = [
+            *create_jsonrpc_routes(handler, PATH, contexts, enable_v0_3_compat=True),
+            *create_jsonrpc_routes(handler, f"{PATH}/", contexts, enable_v0_3_compat=True),
+            *create_rest_routes(handler, contexts, enable_v0_3_compat=True, path_prefix=PATH),
+        ]
+        yield [
+            Route(PATH + AGENT_CARD_WELL_KNOWN_PATH, partial(_card, frontend)),
+            # The SDK's last route is a mount at /{tenant}, which would match every path of the gateway.
+            *(
+                Route(each.path, _A2aEndpoint(frontend, each), methods=list(each.methods or ()))
+                for each in made
+                if isinstance(each, Route)
+            ),
+        ]
+
+
+class _A2aEndpoint:
+    """Runs a route of the SDK for a client that may use the agent, and cleans up when the client leaves."""
+
+    def __init__(self, frontend: Frontend, route: Route) -> None:
+        self._frontend, self._endpoint = frontend, route.endpoint
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        with ExitStack() as on_leave:
+            request = Request({**scope, ON_LEAVE: on_leave}, receive)
+            if request.path_params["agent"] not in client_of(request).agents:
+                await self._frontend.entry(request, request.path_params["agent"])  # raises status 404
+            await request.body()
+            response: ASGIApp = await while_connected(request, self._endpoint(request))
+            await response(scope, receive, send)
+
+
+class _CallContextBuilder(DefaultServerCallContextBuilder):
+    def build(self, request: Request) -> ServerCallContext:
+        context = super().build(request)
+        context.state["request"] = request
+        return context
+
+
+async def _card(frontend: Frontend, request: Request) -> Response:
+    name = request.path_params["agent"]
+    try:
+        entry = await frontend.entry(request, name)
+    except NoResponders:  # Clients need the card to read their tasks, which outlive the agent's process.
+        if (entry := frontend.catalog.known.get(name)) is None:
+            raise
+    if entry.chat is None:
+        raise HTTPException(404, f"the agent {name!r} does not answer Ask with Part, so it is not an A2A agent")
+    doc, url = entry.description.doc or f"The agent {name}.", f"{frontend.base_url(request)}/a2a/{name}"
+    card = a2a.AgentCard(
+        name=name,
+        description=doc,
+        version=entry.description.version,
+        supported_interfaces=[
+            a2a.AgentInterface(url=url, protocol_binding=binding, protocol_version=version)
+            for binding, version in INTERFACES
+        ],
+        capabilities=a2a.AgentCapabilities(streaming=True),
+        default_input_modes=["text/plain", "application/json"],
+        default_output_modes=["text/plain"],
+        skills=[
+            a2a.AgentSkill(id=entry.chat.name, name=entry.chat.name, description=entry.chat.doc or doc, tags=[name])
+        ],
+    )
+    if frontend.needs_key:
+        card.security_schemes["key"].http_auth_security_scheme.scheme = "bearer"
+        card.security_requirements.add().schemes["key"].SetInParent()
+    (route,) = create_agent_card_routes(card, cache_control="private, max-age=60")
+    return await route.endpoint(request)
+
+
+@contextmanager
+def _call(params: Message, context: ServerCallContext) -> Generator[str, None, None]:
+    """Validate a call, yield the scope of its tasks, and convert the errors of agentbus to A2A's."""
+    validate_proto_required_fields(params)
+    request: Request = context.state["request"]
+    try:
+        yield scope_of(client_of(request).name, request.path_params["agent"])
+    except AgentBusError as error:
+        raise errors.InternalError(message=f"{type(error).__name__}: {said(error)}") from None
+
+
+def _text_of_message(message: a2a.Message) -> str:
+    if any(part.WhichOneof("content") not in ("text", "data") for part in message.parts):
+        raise errors.ContentTypeNotSupportedError(message="this agent takes text and JSON data, but no files")
+    return "\n".join(text_of_part(part) for part in message.parts)
+
+
+def _cursor_of(task: a2a.Task) -> ListTasksCursor:
+    return ListTasksCursor(task.status.timestamp.ToNanoseconds(), task.id)
+
+
+class _A2aHandler(RequestHandler):
+    def __init__(self, frontend: Frontend, tasks: TaskManager) -> None:
+        self._frontend, self._tasks = frontend, tasks
+
+    async def _start(self, scope: str, params: a2a.SendMessageRequest, request: Request) -> LiveTask:
+        message, agent = params.message, request.path_params["agent"]
+        validate_history_length(params.configuration)
+        if params.configuration.HasField("task_push_notification_config"):
+            raise errors.PushNotificationNotSupportedError
+        if message.task_id:
+            await self._tasks.get(scope, message.task_id)
+            raise errors.UnsupportedOperationError(message="a task is one turn. Send the contextId without the taskId")
+        if len(message.context_id) > LONGEST_CONTEXT_ID:
+            raise errors.InvalidParamsError(message=f"a contextId may have at most {LONGEST_CONTEXT_ID} characters")
+        message.context_id = message.context_id or uuid4().hex
+        ask = Ask(text=_text_of_message(message), session=message.context_id)
+        chat = (await self._frontend.entry(request, agent)).chat
+        if chat is None:
+            raise errors.UnsupportedOperationError(message=f"the agent {agent!r} does not answer Ask with Part")
+        answer = client_of(request).stream(ask, Part, to=agent, trace=trace_of(request))
+        head = a2a.Task(context_id=message.context_id, history=[message])
+        return await self._tasks.start(scope, head, answer, durable=chat.durable)
+
+    async def on_message_send(self, params: a2a.SendMessageRequest, context: ServerCallContext) -> a2a.Task:
+        with _call(params, context) as scope, ExitStack() as on_leave:
+            task = await self._start(scope, params, context.state["request"])
+            if not params.configuration.return_immediately:
+                on_leave.callback(self._tasks.abandon, scope, task)
+                await task.wait_for(ENDED | {a2a.TaskState.TASK_STATE_AUTH_REQUIRED})
+                on_leave.pop_all()
+            return apply_history_length(task.snapshot(), params.configuration)
+
+    async def on_message_send_stream(
+        self, params: a2a.SendMessageRequest, context: ServerCallContext
+    ) -> AsyncGenerator[TaskEvent, None]:
+        with _call(params, context) as scope:
+            task = await self._start(scope, params, context.state["request"])
+        # The SDK does not close this generator when the client leaves.
+        context.state["request"].scope[ON_LEAVE].callback(self._tasks.abandon, scope, task)
+        async for event in task.events(from_start=True):
+            yield apply_history_length(event, params.configuration) if isinstance(event, a2a.Task) else event
+
+    async def on_subscribe_to_task(
+        self, params: a2a.SubscribeToTaskRequest, context: ServerCallContext
+    ) -> AsyncGenerator[TaskEvent, None]:
+        with _call(params, context) as scope:
+            task = await self._tasks.follow(scope, params.id)
+        if task is None:
+            raise errors.UnsupportedOperationError(
+                message="the task has ended, or is not durable and runs in another gateway process. Use GetTask"
+            )
+        async for event in task.events():
+            yield event
+
+    async def on_get_task(self, params: a2a.GetTaskRequest, context: ServerCallContext) -> a2a.Task:
+        with _call(params, context) as scope:
+            validate_history_length(params)
+            return apply_history_length(await self._tasks.get(scope, params.id), params)
+
+    async def on_cancel_task(self, params: a2a.CancelTaskRequest, context: ServerCallContext) -> a2a.Task:
+        with _call(params, context) as scope:
+            return await self._tasks.cancel(scope, params.id, client_of(context.state["request"]).ctx)
+
+    async def on_list_tasks(self, params: a2a.ListTasksRequest, context: ServerCallContext) -> a2a.ListTasksResponse:
+        with _call(params, context) as scope:
+            validate_history_length(params)
+            size = params.page_size if params.HasField("page_size") else DEFAULT_LIST_TASKS_PAGE_SIZE
+            validate_page_size(size)
+            last = decode_list_tasks_cursor(params.page_token) if params.page_token else None
+            if params.page_token and last is None:
+                raise errors.InvalidParamsError(message="the pageToken is not valid. Send the last nextPageToken")
+            tasks = [
+                task
+                for task in await self._tasks.get_all(scope)
+                if params.context_id in ("", task.context_id)
+                and params.status in (a2a.TaskState.TASK_STATE_UNSPECIFIED, task.status.state)
+                and task.status.timestamp.ToNanoseconds() >= params.status_timestamp_after.ToNanoseconds()
+            ]
+        tasks.sort(key=lambda task: _cursor_of(task).sort_key(), reverse=True)
+        rest = [task for task in tasks if last is None or _cursor_of(task).sort_key() < last.sort_key()]
+        page = [apply_history_length(task, params) for task in rest[:size]]
+        for task in () if params.include_artifacts else page:
+            task.ClearField("artifacts")
+        token = encode_list_tasks_cursor(_cursor_of(page[-1])) if len(rest) > size else ""
+        return a2a.ListTasksResponse(tasks=page, page_size=size, total_size=len(tasks), next_page_token=token)
+
+    async def _no_push_notifications(self, params: object, context: ServerCallContext) -> NoReturn:
+        raise errors.PushNotificationNotSupportedError
+
+    on_create_task_push_notification_config = on_get_task_push_notification_config = _no_push_notifications
+    on_list_task_push_notification_configs = on_delete_task_push_notification_config = _no_push_notifications
+
+    async def on_get_extended_agent_card(self, params: object, context: ServerCallContext) -> NoReturn:
+        raise errors.UnsupportedOperationError(message="this agent has no extended card")

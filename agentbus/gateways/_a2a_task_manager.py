@@ -1,0 +1,332 @@
+"""Runs A2A tasks, and stores them so that every process of a gateway can show, follow and cancel them.
+
+An open task is stored without its answer, because the journal of a durable turn has the parts. A journal lasts only an
+hour beyond its turn, so the whole task is stored when it ends. The process that sent the request, the task's owner,
+usually does that. If the owner is gone, any process does it: when a client asks for the task, or in a periodic sweep.
+A process that owns tasks renews a key with a short TTL, by which the others know that it is alive.
+
+The keys start with the gateway's name and ``.tasks``, and go on with ``open.CLIENT.AGENT.HASH``,
+``ended.CLIENT.AGENT.HASH`` or ``owners.EPOCH``. A client can therefore reach only its own tasks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from hashlib import sha256
+from math import inf
+from typing import Any
+
+from a2a import types as a2a
+from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
+
+from ..agents._context import Context
+from ..agents._streamed_replies import Answer
+from ..approvals import question_of
+from ..conversations import Part
+from ..errors import AgentBusError, Conflict, HandlerFailed, PayloadTooLarge, TurnCancelled, said
+from ..messaging._request_call import ON_WAIT
+from ..storage import Bucket, Delete, Put
+from ..storage.turns import TurnInterrupted, TurnNotFound
+from ._a2a_task import ENDED, LiveTask, final_status, status_of
+
+KEEP_S = 86_400
+"""Seconds for which an ended task is stored."""
+OPEN_S = 8 * 86_400
+"""The TTL of an open task. A durable turn takes at most seven days."""
+RENEW_S, OWNER_S = 5, 20
+"""Seconds after which a process renews its key, and after which the key expires."""
+SWEEP_S = 60.0
+RETRY_S = 1.0
+CUT = "\n[cut here: the answer is too long to be stored]"
+
+
+def scope_of(client: str, agent: str) -> str:
+    """Return the part of a key that separates the tasks of one client at one agent from all others."""
+    return f"{client}.{agent}"
+
+
+def _key_of(scope: str, task_id: str) -> str:
+    return f"{scope}.{sha256(task_id.encode()).hexdigest()[:32]}"
+
+
+def _lost() -> HandlerFailed:
+    return HandlerFailed("the gateway stopped during this task, and no result is stored. Send the message again")
+
+
+class TaskManager:
+    """The tasks of one gateway process. Its methods raise the errors of the storage, and A2A's errors.
+
+    Args:
+        ctx: The gateway's own context.
+        open_bucket: Opens the bucket for the tasks.
+    """
+
+    def __init__(self, ctx: Context, open_bucket: Callable[[], Awaitable[Bucket]]) -> None:
+        self._ctx, self._open_bucket = ctx, open_bucket
+        self._opened: Bucket | None = None
+        self._prefix, self._me = f"{ctx.me}.tasks", str(ctx.epoch)
+        self._live: dict[str, tuple[LiveTask, asyncio.Task[None]]] = {}
+        self._renewed_at = -inf
+        self._closing = False
+        self._background: set[asyncio.Task[None]] = set()
+        self._spawn(self._repeat(self._renew_if_busy, RENEW_S), "renew")
+        self._spawn(self._repeat(self._sweep, SWEEP_S), "sweep")
+
+    async def aclose(self) -> None:
+        """Stop following the turns. Durable turns go on, and the tasks of other turns fail."""
+        self._closing = True
+        for work in self._background:
+            work.cancel()
+        await asyncio.gather(*self._background, return_exceptions=True)
+
+    # -- for clients ---------------------------------------------------------------------------------------------------
+
+    async def start(self, scope: str, head: a2a.Task, answer: Answer[Part], *, durable: bool) -> LiveTask:
+        """Send the request of `answer`, and return its task once the task is stored. `head` gets the turn's id."""
+        await self._renew()
+        head.status.CopyFrom(status_of(a2a.TaskState.TASK_STATE_WORKING))
+        task = LiveTask(head, durable=durable, owner=self._me)
+        stored: asyncio.Future[AgentBusError | None] = asyncio.get_running_loop().create_future()
+        work = self._spawn(self._run(scope, task, answer, stored), "run")
+        try:
+            await asyncio.wait([stored, work], return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            if not durable:
+                work.cancel()
+            raise
+        if error := stored.result() if stored.done() else _lost():
+            raise error
+        return task
+
+    def abandon(self, scope: str, task: LiveTask) -> None:
+        """Cancel a turn that is not durable, because its client has left."""
+        found = self._live.get(_key_of(scope, task.head.id))
+        if found is not None and not task.durable and not found[1].cancelling():
+            found[1].cancel()
+
+    async def get(self, scope: str, task_id: str) -> a2a.Task:
+        found = await self._load(_key_of(scope, task_id))
+        return found.snapshot() if isinstance(found, LiveTask) else found
+
+    async def get_all(self, scope: str) -> list[a2a.Task]:
+        entries = await (await self._bucket()).entries(f"{self._prefix}.*.{scope}.*")
+        tasks = {task.id: task for task in (a2a.Task.FromString(entry.value) for entry in entries)}
+        current = await asyncio.gather(
+            *(self.get(scope, task.id) for task in tasks.values() if task.status.state not in ENDED)
+        )
+        return list((tasks | {task.id: task for task in current}).values())
+
+    async def follow(self, scope: str, task_id: str) -> LiveTask | None:
+        """Return a task that gets further updates, or None if it has ended or only another process can follow it."""
+        key = _key_of(scope, task_id)
+        task = await self._load(key)
+        if key not in self._live and isinstance(task, LiveTask) and task.durable and not task.ended:
+            self._live[key] = task, self._spawn(self._adopt(key, task), "follow")
+        return self._live[key][0] if key in self._live else None
+
+    async def cancel(self, scope: str, task_id: str, sender: Context) -> a2a.Task:
+        """Cancel a task in the name of `sender`, and return it."""
+        key = _key_of(scope, task_id)
+        task = await self._load(key)
+        if not isinstance(task, LiveTask):
+            raise TaskNotCancelableError(message="the task has ended")
+        if task.durable and await self._cancel_turn(task_id, sender):
+            followed = await self.follow(scope, task_id)
+            ended = await (followed.wait_for(ENDED) if followed else self.get(scope, task_id))
+        elif task.owner == self._me:
+            if key in self._live and not self._live[key][1].cancelling():
+                self._live[key][1].cancel()
+            ended = await task.wait_for(ENDED)
+            if task.durable:  # The request may have been on its way to the agent.
+                await asyncio.sleep(RETRY_S)
+                await self._cancel_turn(task_id, sender)
+        else:
+            raise TaskNotCancelableError(message="the task is not a durable turn, and another gateway process runs it")
+        if ended.status.state != a2a.TaskState.TASK_STATE_CANCELED:
+            raise TaskNotCancelableError(message="the task has ended")
+        return ended
+
+    @staticmethod
+    async def _cancel_turn(turn: str, sender: Context) -> bool:
+        try:
+            await sender.cancel(turn)
+        except TurnNotFound:
+            return False
+        return True
+
+    # -- following turns -----------------------------------------------------------------------------------------------
+
+    async def _run(
+        self, scope: str, task: LiveTask, answer: Answer[Part], stored: asyncio.Future[AgentBusError | None]
+    ) -> None:
+        def noted(_: object, approval: str, in_part: bool) -> None:
+            if not in_part and not task.parts and not task.ended:  # The request itself needs the approval.
+                task.set_approval(approval, question_of(approval))
+
+        async def read() -> Exception | None:
+            async with answer:
+                task.head.id = task.head.history[0].task_id = answer.id
+                key = _key_of(scope, answer.id)
+                self._live[key] = task, work
+                await self._store_open(key, task)
+                stored.set_result(None)
+                with suppress(TurnInterrupted):  # No process hosts the agent now, but the turn goes on.
+                    async for part in answer:
+                        task.add(part)
+                    return None
+            return await self._read_journal(task)
+
+        work = asyncio.current_task()
+        assert work is not None
+        ON_WAIT.set(noted)
+        try:
+            error = await read()
+        except AgentBusError as raised:
+            error = raised
+            if not stored.done():
+                stored.set_result(raised)
+        except asyncio.CancelledError:
+            if self._closing and task.durable:
+                raise
+            error = _lost() if self._closing else TurnCancelled()
+        if task.head.id:  # Otherwise nothing was sent.
+            await self._end(_key_of(scope, task.head.id), task, error)
+
+    async def _adopt(self, key: str, task: LiveTask) -> None:
+        try:
+            error = await self._read_journal(task)
+        except PayloadTooLarge as raised:
+            error = raised
+        await self._end(key, task, error)
+
+    async def _read_journal(self, task: LiveTask) -> Exception | None:
+        """Add the remaining parts of a durable turn, through outages of the broker. Return the turn's error."""
+        while True:
+            with suppress(AgentBusError):  # The state of the turn shows whether the error was its own.
+                async with self._ctx.follow(task.head.id, Part, after=task.parts) as rest:
+                    async for part in rest:
+                        task.add(part)
+                return None
+            try:
+                ended, error = await self._catch_up(task)
+            except PayloadTooLarge:
+                raise
+            except AgentBusError:
+                ended, error = False, None
+            if ended:
+                return error
+            await asyncio.sleep(RETRY_S)
+
+    async def _catch_up(self, task: LiveTask) -> tuple[bool, Exception | None]:
+        """Add the parts that are in the journal. Return whether the turn has ended, and its error."""
+        if task.durable:
+            with suppress(TurnNotFound):
+                state = await self._ctx.turn_state(task.head.id, Part)
+                for part in state.parts[task.parts :]:
+                    task.add(part)
+                return state.status not in ("waiting", "running"), state.error
+        owned = task.owner != self._me and await self._is_alive(task.owner)
+        return not owned, _lost()
+
+    # -- storage -------------------------------------------------------------------------------------------------------
+
+    async def _bucket(self) -> Bucket:
+        if self._opened is None:
+            self._opened = await self._open_bucket()
+        return self._opened
+
+    async def _load(self, key: str) -> LiveTask | a2a.Task:
+        """Return an open task with its current parts, or an ended task."""
+        if key in self._live:
+            return self._live[key][0]
+        bucket = await self._bucket()
+        if entry := await bucket.get(f"{self._prefix}.open.{key}"):
+            task = _decode_open(entry.value)
+            ended, error = await self._catch_up(task)
+            if not ended:
+                return task
+            await self._store_ended(key, task, final_status(error))
+        if entry := await bucket.get(f"{self._prefix}.ended.{key}"):
+            return a2a.Task.FromString(entry.value)
+        raise TaskNotFoundError
+
+    async def _store_open(self, key: str, task: LiveTask) -> None:
+        record, bucket = task.snapshot(), await self._bucket()
+        record.metadata.update({"durable": task.durable, "owner": task.owner})
+        await bucket.put(f"{self._prefix}.open.{key}", _encode(record, bucket.max_value), ttl_s=OPEN_S)
+
+    async def _store_ended(self, key: str, task: LiveTask, status: a2a.TaskStatus) -> None:
+        record, bucket = task.snapshot(), await self._bucket()
+        record.status.CopyFrom(status)
+        ended = Put(f"{self._prefix}.ended.{key}", _encode(record, bucket.max_value), expected=0, ttl_s=KEEP_S)
+        with suppress(Conflict):  # Another process was first.
+            await bucket.commit([ended, Delete(f"{self._prefix}.open.{key}", ttl_s=OWNER_S)])
+
+    async def _end(self, key: str, task: LiveTask, error: Exception | None) -> None:
+        """Store the end of a task, and only then tell its readers. A cancellation does not interrupt this."""
+
+        async def store() -> None:
+            status = final_status(error)
+            try:
+                await self._store_ended(key, task, status)
+            except AgentBusError as failure:
+                self._ctx.log.warning("the end of an A2A task was not stored", task=task.head.id, error=said(failure))
+            finally:
+                self._live.pop(key, None)
+                task.set_status(status)
+
+        storing = asyncio.create_task(store(), name=f"{self._ctx.me}: A2A end")
+        while not storing.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.shield(storing)
+
+    async def _is_alive(self, owner: str) -> bool:
+        return await (await self._bucket()).get(f"{self._prefix}.owners.{owner}") is not None
+
+    async def _renew(self) -> None:
+        if self._ctx.now() - self._renewed_at >= RENEW_S:
+            await (await self._bucket()).put(f"{self._prefix}.owners.{self._me}", b"alive", ttl_s=OWNER_S)
+            self._renewed_at = self._ctx.now()
+
+    async def _renew_if_busy(self) -> None:
+        if self._live:
+            await self._renew()
+
+    async def _sweep(self) -> None:
+        """Store the end of each task that no process follows, before its journal is removed."""
+        for entry in await (await self._bucket()).entries(f"{self._prefix}.open.>"):
+            owner = _decode_open(entry.value).owner
+            if owner == self._me or not await self._is_alive(owner):
+                with suppress(AgentBusError, TaskNotFoundError):
+                    await self._load(entry.key.removeprefix(f"{self._prefix}.open."))
+
+    async def _repeat(self, work: Callable[[], Awaitable[None]], period_s: float) -> None:
+        while True:
+            with suppress(AgentBusError):  # Clients see the errors of the storage in their own requests.
+                await work()
+            await asyncio.sleep(period_s)
+
+    def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+        spawned = asyncio.create_task(work, name=f"{self._ctx.me}: A2A {name}")
+        self._background.add(spawned)
+        spawned.add_done_callback(self._background.discard)
+        return spawned
+
+
+def _decode_open(value: bytes) -> LiveTask:
+    head = a2a.Task.FromString(value)
+    durable, owner = head.metadata.fields["durable"].bool_value, head.metadata.fields["owner"].string_value
+    head.ClearField("metadata")
+    return LiveTask(head, durable=durable, owner=owner)
+
+
+def _encode(task: a2a.Task, max_bytes: int) -> bytes:
+    """Encode a task in at most `max_bytes`. The question is left out first, and then the end of the answer."""
+    if task.ByteSize() > max_bytes:
+        task.ClearField("history")
+    if (excess := task.ByteSize() - max_bytes) > 0 and task.artifacts:
+        part = task.artifacts[0].parts[0]
+        part.text = part.text.encode()[: -excess - len(CUT)].decode(errors="ignore") + CUT
+    return task.SerializeToString()

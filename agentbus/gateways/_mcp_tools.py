@@ -1,0 +1,329 @@
+"""`McpTools`, which offers the tools of an external MCP server to the models of other agents.
+
+One background task owns the connection, because the SDK's client must be closed in the task that opened it. The task
+lists the tools whenever an agent searches for tools or a call fails. If the server does not answer that request, the
+task closes the connection, which also ends a child process, and connects again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+from collections import Counter
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing, suppress
+from functools import partial
+from hashlib import sha256
+from typing import Any, cast
+
+import httpx2
+import mcp_types
+from mcp import Client, StdioServerParameters
+from mcp.client.streamable_http import streamable_http_client
+from mcp.shared.exceptions import SessionNotFoundError
+
+from .._backoff import backoff_s
+from .._validation import check_duration
+from ..agents._agent import Agent
+from ..agents._behavior_specs import AT_ONCE
+from ..agents._context import Context
+from ..agents._decorator_validation import check_approval
+from ..agents._decorators import lifespan, rpc
+from ..conversations.tools._approvals import ApprovalRule, desk_for, wait_for
+from ..conversations.tools._codec import LONGEST_S, NAME, CallTool, FindTools, FoundTools, OfferedTool, ToolResult
+from ..conversations.tools._decorator import last_result, matches, replies_to
+from ..conversations.tools._function_tool import ToolTimeout, within
+from ..conversations.tools._results import FailureText
+from ..errors import AgentBusError, ConfigurationError, SchemaMismatch, said
+from ._external import CONNECT_S, cause_of, checked_headers, checked_url
+
+START_S = 60.0
+"""Seconds that a server has to start. A command may have to download its program first."""
+REFRESH_S = 0.25
+"""Seconds that a search waits for the current list of tools, before it is answered with the last one."""
+RETRY_S = 5.0
+"""The longest pause between two attempts to connect."""
+MAX_PAGES = 100
+
+
+class McpTools(Agent):
+    """Offers the tools of an external MCP server, which other agents find with ``ctx.tools(NAME)``.
+
+    The agent starts even if the server is away, and has no tools until it is connected. It reconnects by itself, and
+    restarts a command that has exited or hangs. A tool whose name models do not accept gets a similar name.
+
+    Args:
+        url: The address of a server that speaks Streamable HTTP.
+        command: The program and arguments of a server that speaks on standard input and output. Give `url` or this.
+        headers: With `url`, the HTTP headers of each request, such as ``{"Authorization": "Bearer KEY"}``.
+        env: With `command`, its environment variables. It inherits only a few, such as ``PATH`` and ``HOME``.
+        allow: The names of the tools to offer. By default, all tools are offered.
+        approvals: The approval that each call needs, by the tool's name, as in ``{"write_file": "changes"}``. The node
+            must host `agentbus.security.approvals.Approvals`.
+        timeout_s: The time limit of a call, without the wait for an approval.
+
+    Raises:
+        ConfigurationError: An argument is not valid, or the program does not exist.
+    """
+
+    def __init__(
+        self,
+        url: str | None = None,
+        *,
+        command: Sequence[str | os.PathLike[str]] | None = None,
+        headers: Mapping[str, str] | None = None,
+        env: Mapping[str, str] | None = None,
+        allow: Collection[str] | None = None,
+        approvals: Mapping[str, str] | None = None,
+        timeout_s: float = 60.0,
+    ) -> None:
+        if (url is None) == (command is None) or (headers and command) or (env and url):
+            raise ConfigurationError("McpTools takes either url= with headers=, or command= with env=")
+        self._server = checked_url(url, "https://example.org/mcp") if command is None else _program(command, env)
+        self._headers = checked_headers(headers)
+        if isinstance(allow, str):
+            raise ConfigurationError(f"allow= takes a list of names. Write allow=[{allow!r}]")
+        self._allow = None if allow is None else set(allow)
+        self._approvals = _rules(approvals or {})
+        check_duration("timeout_s", timeout_s)
+        if not 0 < timeout_s <= LONGEST_S:
+            raise ConfigurationError(
+                f"timeout_s={timeout_s!r} is invalid. Use a number of seconds above 0, up to a day"
+            )
+        self._timeout_s = timeout_s
+        self._client: Client | None = None
+        self._tools: dict[str, mcp_types.Tool] = {}  # by the name that models see
+        self._problem = "it is still starting"
+        self._calls = 0
+
+    @lifespan
+    async def _connect(self, ctx: Context) -> AsyncIterator[None]:
+        for tool, rule in self._approvals.items():
+            desk_for(rule, tool, ctx)
+        self._wanted, self._checked, self._stopping = asyncio.Event(), asyncio.Event(), False
+        self._limit: asyncio.Timeout | None = None
+        keeper = asyncio.create_task(self._keep_connected(ctx), name=f"{ctx.me}: MCP connection")
+        try:
+            await self._check(CONNECT_S)
+            yield
+        finally:
+            # Cancelling the task could interrupt the SDK while it ends the child process.
+            self._stopping = True
+            self._wanted.set()
+            if self._limit is not None and not self._limit.expired():
+                self._limit.reschedule(0)
+            await asyncio.wait([keeper])
+
+    @rpc(FindTools, FoundTools, concurrency=AT_ONCE)
+    async def find_tools(self, asked: FindTools, ctx: Context) -> FoundTools:
+        """Returns the server's tools that match the search text."""
+        if self._client is not None:
+            await self._check(REFRESH_S)
+        return FoundTools(
+            tools=[
+                OfferedTool(
+                    name=name,
+                    description=tool.description or tool.title or tool.name,
+                    schema=json.dumps(tool.input_schema),
+                    timeout_s=LONGEST_S if self._rule(name, tool) else self._timeout_s,
+                )
+                for name, tool in self._tools.items()
+                if matches(asked.text, f"{ctx.me} {tool.name} {tool.description or ''}")
+            ]
+        )
+
+    @rpc(CallTool, ToolResult, concurrency=AT_ONCE, join=last_result)
+    async def call_tool(self, call: CallTool, ctx: Context) -> AsyncIterator[ToolResult]:
+        """Calls one of the server's tools."""
+        if call.name not in self._tools:
+            await self._check(CONNECT_S)
+        if call.name not in self._tools and self._client is not None:
+            raise SchemaMismatch(f"agent {ctx.me!r} has no tool {call.name!r}")
+        async with aclosing(replies_to(call, self._result(call, ctx), ctx)) as replies:
+            async for reply in replies:
+                yield reply
+
+    # -- calls ---------------------------------------------------------------------------------------------------------
+
+    def _rule(self, name: str, tool: mcp_types.Tool) -> ApprovalRule | None:
+        return self._approvals.get(tool.name) or self._approvals.get(name)
+
+    async def _result(self, call: CallTool, ctx: Context) -> str:
+        if (tool := self._tools.get(call.name)) is None:
+            return FailureText(f"{call.name} was not called, because its MCP server is away: {self._problem}")
+        try:
+            arguments = _arguments(call.arguments)
+            if rule := self._rule(call.name, tool):
+                await wait_for(rule, call.name, arguments, ctx)
+        except (AgentBusError, ValueError, RecursionError) as error:
+            return FailureText(f"{call.name} was not called: {said(error)}")
+        self._calls += 1
+        try:
+            return _text_of_result(
+                await within(self._timeout_s, partial(self._send, tool.name, arguments, ctx), ctx, call.name)
+            )
+        except ToolTimeout:
+            problem = f"gave no result within {self._timeout_s:g} s. It may have done its work in part."
+        except Exception as error:
+            problem = f"failed: {cause_of(error)}"
+        finally:
+            self._calls -= 1
+        self._wanted.set()
+        return FailureText(f"{call.name} {problem}")
+
+    async def _send(self, tool: str, arguments: dict[str, Any], ctx: Context) -> mcp_types.CallToolResult:
+        meta: Any = {"traceparent": ctx.trace} if ctx.trace else None
+        if self._client is not None:
+            with suppress(SessionNotFoundError):  # The server has restarted, and has not run the call.
+                return await self._client.call_tool(tool, arguments, meta=meta)
+        await self._check(self._timeout_s)
+        if self._client is None:
+            raise ConnectionError(f"the MCP server is away: {self._problem}")
+        return await self._client.call_tool(tool, arguments, meta=meta)
+
+    # -- the connection ------------------------------------------------------------------------------------------------
+
+    async def _check(self, wait_s: float) -> None:
+        """Wait until the tools have been listed again, or an attempt to connect has failed."""
+        self._wanted.set()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                await self._checked.wait()
+
+    async def _keep_connected(self, ctx: Context) -> None:
+        failures = 0
+        while not self._stopping:
+            problem = await self._use_connection(ctx)
+            if self._stopping:
+                return
+            if not failures or not self._problem:
+                ctx.log.warning("the MCP server does not answer; connecting again", error=problem)
+            was_connected, self._problem = not self._problem, problem
+            failures = 1 if was_connected else failures + 1
+            if not was_connected:
+                self._publish({})
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(backoff_s(failures, 0.25, RETRY_S)):
+                        await self._wanted.wait()
+
+    async def _use_connection(self, ctx: Context) -> str:
+        """Connect, and list the tools whenever they are wanted. Return why the connection has ended."""
+        problem = ""
+        try:
+            async with AsyncExitStack() as stack:
+                try:
+                    async with asyncio.timeout(
+                        START_S if isinstance(self._server, StdioServerParameters) else CONNECT_S
+                    ) as self._limit:
+                        client = await self._open(stack)
+                    while not self._stopping:
+                        # A server may handle one request at a time, so a running call can delay the list.
+                        limit_s = self._timeout_s if self._calls else min(self._timeout_s, CONNECT_S)
+                        async with asyncio.timeout(limit_s) as self._limit:
+                            listed = await _list_tools(client)
+                        self._limit = None
+                        self._accept(client, listed, ctx)
+                        await self._wanted.wait()
+                except Exception as error:
+                    problem = cause_of(error)
+                finally:
+                    self._client = self._limit = None
+        except Exception as error:
+            return cause_of(error)
+        return problem
+
+    async def _open(self, stack: AsyncExitStack) -> Client:
+        server: Any = self._server
+        if isinstance(server, str):
+            timeout = httpx2.Timeout(CONNECT_S, read=None)
+            http = await stack.enter_async_context(httpx2.AsyncClient(headers=self._headers, timeout=timeout))
+            server = streamable_http_client(server, http_client=http, keep_open_on_network_error=True)
+        return await stack.enter_async_context(Client(server, cache=None, validate_tool_results=False))
+
+    def _accept(self, client: Client, listed: Sequence[mcp_types.Tool], ctx: Context) -> None:
+        tools = dict(zip(model_names([tool.name for tool in listed]), listed, strict=True))
+        if self._client is None:
+            ctx.log.info("the MCP server is connected", tools=len(tools))
+            known = {*tools, *(tool.name for tool in listed)}
+            if unknown := sorted({*(self._allow or ()), *self._approvals} - known):
+                ctx.log.warning("allow= or approvals= names tools that the MCP server does not have", tools=unknown)
+        self._client, self._problem = client, ""
+        allow = self._allow
+        self._publish({name: tool for name, tool in tools.items() if allow is None or allow & {name, tool.name}})
+
+    def _publish(self, tools: dict[str, mcp_types.Tool]) -> None:
+        self._tools = tools
+        self._wanted.clear()
+        self._checked.set()  # This wakes all current waiters, even though the flag is cleared again.
+        self._checked.clear()
+
+
+def _program(command: Sequence[str | os.PathLike[str]], env: Mapping[str, str] | None) -> StdioServerParameters:
+    if isinstance(command, str) or not command:
+        raise ConfigurationError('command= takes the program and its arguments as a list, such as ["uvx", "server"]')
+    program, *arguments = map(str, command)
+    if shutil.which(program, path=(env or {}).get("PATH")) is None:
+        raise ConfigurationError(f"the program {program!r} was not found. Install it, or give its full path")
+    return StdioServerParameters(command=program, args=arguments, env=dict(env or {}))
+
+
+def _rules(approvals: object) -> dict[str, ApprovalRule]:
+    if not isinstance(approvals, Mapping) or not all(cast("Mapping[str, str]", approvals).values()):
+        raise ConfigurationError('approvals= takes the approval of each tool, such as {"write_file": "changes"}')
+    named = cast("Mapping[str, str]", approvals)
+    for approval in named.values():
+        check_approval("McpTools", approval, None)
+    return {tool: ApprovalRule(approval) for tool, approval in named.items()}
+
+
+def _arguments(text: str) -> dict[str, Any]:
+    arguments: object = json.loads(text.strip() or "{}")
+    if not isinstance(arguments, dict):
+        raise ValueError("the arguments must be a JSON object")
+    return cast("dict[str, Any]", arguments)
+
+
+async def _list_tools(client: Client) -> list[mcp_types.Tool]:
+    tools: dict[str, mcp_types.Tool] = {}
+    cursor = None
+    for _ in range(MAX_PAGES):
+        page = await client.list_tools(cursor=cursor)
+        tools |= {tool.name: tool for tool in page.tools}
+        if not (cursor := page.next_cursor):
+            break
+    return list(tools.values())
+
+
+def model_names(names: Sequence[str]) -> list[str]:
+    """Return distinct names that model servers accept. A name that they accept already stays as it is."""
+    plain = [re.sub("[^A-Za-z0-9_-]", "_", name) for name in names]
+    uses = Counter(plain)
+    return [
+        short
+        if NAME.fullmatch(short) and (short == name or uses[short] == 1)
+        else f"{short[:55]}_{sha256(name.encode()).hexdigest()[:8]}"
+        for name, short in zip(names, plain, strict=True)
+    ]
+
+
+def _text_of_result(result: mcp_types.CallToolResult) -> str:
+    text = "\n".join(map(_text_of_block, result.content))
+    if not text and result.structured_content is not None:
+        text = json.dumps(result.structured_content, ensure_ascii=False)
+    return FailureText(text or "The tool failed.") if result.is_error else text or "Done."
+
+
+def _text_of_block(block: mcp_types.ContentBlock) -> str:
+    match block:
+        case (
+            mcp_types.TextContent(text=text)
+            | mcp_types.EmbeddedResource(resource=mcp_types.TextResourceContents(text=text))
+        ):
+            return text
+        case mcp_types.ResourceLink():
+            return f"[resource: {block.uri}]"
+        case _:
+            return f"[{block.type} left out]"
